@@ -15,15 +15,21 @@ const FILES: [&str; 12] = [
     "upkeep",
 ];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 13] = [
+const OPEN: [&str; 19] = [
     "CountRows",
     "DeletedRows",
     "DeletedRowsFound",
     "ListOrigins",
+    "ListSetAside",
     "ManyPaths",
+    "ReadSetAside",
     "RebuildTablet",
     "RebuildTablets",
     "RowsCounted",
+    "SetAsideBatch",
+    "SetAsideContents",
+    "SetAsideCopy",
+    "SetAsideListing",
     "SetAsideReplaced",
     "TabletOrigin",
     "TabletOrigins",

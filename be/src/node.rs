@@ -15,6 +15,7 @@ use crate::load::{LoadDeps, broker};
 use crate::metrics::Metrics;
 use crate::repair::{ReplicasService, scrub};
 use crate::scan::ScanService;
+use crate::scan::set_aside::SetAsideService;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
 use crate::transfer::archive::VersionsService;
@@ -33,6 +34,7 @@ use coffer_proto::v1::origins_server::OriginsServer;
 use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
 use coffer_proto::v1::row_counts_server::RowCountsServer;
+use coffer_proto::v1::set_aside_rows_server::SetAsideRowsServer;
 use coffer_proto::v1::tablets_server::TabletsServer;
 use coffer_proto::v1::upkeep_server::UpkeepServer;
 use coffer_proto::v1::versions_server::VersionsServer;
@@ -207,6 +209,7 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
         .add_service(CopiesServer::new(copies).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(VersionsServer::new(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(OriginsServer::new(origins).max_decoding_message_size(limit))
+        .add_service(SetAsideRowsServer::new(SetAsideService(upkeep.store())).max_decoding_message_size(limit))
         .add_service(UpkeepServer::new(upkeep).max_decoding_message_size(limit))
         .add_service(options)
         .add_service(broker::service(streams))

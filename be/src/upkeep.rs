@@ -3,6 +3,7 @@
 use crate::compact::{Compaction, full};
 use crate::repair::rebuild;
 use crate::scan::deleted;
+use crate::tablet::TabletStore;
 use crate::task::blocking;
 use coffer_proto::v1::upkeep_server::Upkeep;
 use coffer_proto::{status, v1};
@@ -20,6 +21,10 @@ pub(crate) struct UpkeepService {
 impl UpkeepService {
     pub(crate) fn new(compaction: Compaction) -> UpkeepService {
         UpkeepService { compaction, turn: Arc::default() }
+    }
+
+    pub(crate) fn store(&self) -> Arc<TabletStore> {
+        Arc::clone(&self.compaction.store)
     }
 
     /// Stops after the current tablet if the caller disconnects.

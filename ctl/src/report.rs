@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::process::ExitCode;
 
-/// The row of entries that concern no single database, such as verifications and global snapshots.
+/// The row of entries that concern no single database, such as global snapshots.
 const NO_DATABASE: &str = "(repository)";
 /// Part of the error with which SHOW BACKUP LOG asks for a shorter period.
 const TOO_MANY: &str = "entries match";
@@ -40,6 +40,7 @@ struct Summary {
     dropped: u64,
     holds_released: u64,
     policy_changes: u64,
+    restores: Outcomes,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -50,11 +51,27 @@ struct Report {
     databases: BTreeMap<String, Summary>,
     /// What people did to reduce protection.
     weakened: Vec<String>,
+    /// Who restored what.
+    restored: Vec<String>,
+    dropped_repositories: Vec<String>,
     /// Why the report may lack entries.
     gaps: Vec<String>,
     /// The repository and label of each interrupted deletion, which counts once however often it is repeated.
     #[serde(skip)]
     interrupted: BTreeSet<[String; 2]>,
+    /// The repository and detail of each gap without a cluster, which every log and window that it touches shows.
+    #[serde(skip)]
+    seen_gaps: BTreeSet<[String; 2]>,
+}
+
+impl Outcomes {
+    fn count(&mut self, outcome: &str, time: &str) {
+        if outcome == "OK" {
+            (self.ok, self.last_ok) = (self.ok + 1, self.last_ok.take().max(Some(time.to_owned())));
+        } else {
+            self.not_ok += 1;
+        }
+    }
 }
 
 impl Report {
@@ -62,12 +79,36 @@ impl Report {
         let (database, time) =
             (Some(row.get("Database")).filter(|name| !name.is_empty()).unwrap_or(NO_DATABASE), row.get("Time"));
         if row.get("Kind") == "GAP" {
-            return self.gaps.push(format!("{time} repository {}: {}", row.get("Repository"), row.get("Detail")));
+            let [repository, detail] = ["Repository", "Detail"].map(|column| row.get(column));
+            if self.seen_gaps.insert([repository, detail].map(str::to_owned)) || !row.get("ClusterId").is_empty() {
+                self.gaps.push(format!("{time} repository {repository}: {detail}"));
+            }
+            return;
         }
+        let line = |columns: &[&str]| {
+            Vec::from_iter(columns.iter().map(|column| row.get(column)).filter(|part| !part.is_empty())).join("  ")
+        };
         if row.get("Weakens") == "true" {
-            let parts =
-                ["Time", "User", "Kind", "Repository", "Schedule", "Snapshot", "Detail"].map(|column| row.get(column));
-            self.weakened.push(Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("  "));
+            self.weakened.push(line(&["Time", "User", "Kind", "Repository", "Schedule", "Snapshot", "Detail"]));
+        }
+        match row.get("Kind") {
+            "RESTORE" => {
+                self.restored.push(line(&["Time", "User", "Outcome", "Repository", "Snapshot", "Database", "Detail"]))
+            }
+            "DROP_REPOSITORY" if row.get("Outcome") == "OK" => {
+                return self.dropped_repositories.push(line(&["Time", "User", "Detail"]));
+            }
+            _ => {}
+        }
+        if let Ok(read) = serde_json::from_str::<BTreeMap<String, String>>(row.get("Databases")) {
+            for (name, outcome) in &read {
+                let name = if name.is_empty() { NO_DATABASE } else { name };
+                self.databases.entry(name.to_owned()).or_default().verifications.count(outcome, time);
+            }
+            // Only damage that concerns no database still counts for the repository.
+            if row.get("Outcome") == "OK" || read.values().any(|outcome| outcome != "OK") {
+                return;
+            }
         }
         if ["EXPIRE", "DROP"].contains(&row.get("Kind")) {
             let snapshot = ["Repository", "Snapshot"].map(|column| row.get(column).to_owned());
@@ -85,6 +126,7 @@ impl Report {
             "BACKUP" => &mut summary.backups,
             "COPY" => &mut summary.copies,
             "VERIFY" | "REPAIR" => &mut summary.verifications,
+            "RESTORE" => &mut summary.restores,
             "DRILL" => &mut summary.drills,
             "EXPIRE" => return summary.expired += 1,
             "DROP" => return summary.dropped += 1,
@@ -92,11 +134,7 @@ impl Report {
             "POLICY" => return summary.policy_changes += 1,
             _ => return,
         };
-        if row.get("Outcome") == "OK" {
-            (outcomes.ok, outcomes.last_ok) = (outcomes.ok + 1, outcomes.last_ok.take().max(Some(time.to_owned())));
-        } else {
-            outcomes.not_ok += 1;
-        }
+        outcomes.count(row.get("Outcome"), time);
     }
 
     fn text(&self) -> String {
@@ -112,6 +150,7 @@ impl Report {
             "Dropped",
             "Released",
             "PolicyChanges",
+            "Restores",
         ];
         let counts = |of: &Outcomes| format!("{} of {} OK", of.ok, of.ok + of.not_ok);
         let last = |of: &Outcomes| of.last_ok.clone().unwrap_or_else(|| "none".to_owned());
@@ -126,15 +165,18 @@ impl Report {
             ];
             let changes =
                 [one.expired, one.dropped, one.holds_released, one.policy_changes].map(|count| count.to_string());
-            [name.clone()].into_iter().chain(jobs).chain(changes).collect()
+            [name.clone()].into_iter().chain(jobs).chain(changes).chain([counts(&one.restores)]).collect()
         };
         let mut lines = vec![
             format!("From {} to {} UTC, in the repositories {}\n", self.from, self.to, self.repositories.join(", ")),
             screen::table(&header, &self.databases.iter().map(row).collect::<Vec<_>>()),
         ];
-        for (title, entries) in
-            [("Protection was weakened:", &self.weakened), ("The report is incomplete:", &self.gaps)]
-        {
+        for (title, entries) in [
+            ("Protection was weakened:", &self.weakened),
+            ("Restores:", &self.restored),
+            ("Dropped repositories:", &self.dropped_repositories),
+            ("The report is incomplete:", &self.gaps),
+        ] {
             lines.extend((!entries.is_empty()).then(|| format!("\n{title}")));
             lines.extend(entries.iter().map(|entry| format!("  {}", entry.replace(char::is_control, " "))));
         }
@@ -174,12 +216,19 @@ pub(crate) async fn run(args: &ReportArgs) -> Result<ExitCode> {
         }
         from = until;
     }
-    report.weakened.sort();
-    if report.weakened.len() > MAX_LISTED {
-        report
-            .gaps
-            .push(format!("only the first {MAX_LISTED} of {} weakening changes are listed", report.weakened.len()));
-        report.weakened.truncate(MAX_LISTED);
+    if report.repositories.is_empty() {
+        report.gaps.push("no repository is attached, so there is no log; attach those of the period".to_owned());
+    }
+    for (what, list) in [
+        ("weakening changes", &mut report.weakened),
+        ("restores", &mut report.restored),
+        ("dropped repositories", &mut report.dropped_repositories),
+    ] {
+        list.sort();
+        if list.len() > MAX_LISTED {
+            report.gaps.push(format!("only the first {MAX_LISTED} of {} {what} are listed", list.len()));
+            list.truncate(MAX_LISTED);
+        }
     }
     screen::line(&match args.output {
         Output::Text => report.text(),

@@ -44,6 +44,7 @@ pub use read::{places, snapshots};
 pub use write::{body, reuse};
 
 pub use crypto::{Credential, KeyObject, MasterKey};
+pub use delete::by_label::{DropPlan, Dropper};
 pub use delete::progress::PruneProgress;
 pub use delete::prune::preview::SegmentExpiry;
 pub use delete::prune::{PruneItem, PruneReport};
@@ -64,6 +65,7 @@ pub use format::stray::{Stray, is_litter};
 pub use format::summary::{LostPartitions, SnapshotSummary};
 pub use format::tally::{Loss, Run, Tally};
 pub use protect::lease::{Lease, NewSnapshot, Remover};
+pub use protect::lock_policy::LockCheck;
 pub use protect::object_lock::probe_object_lock;
 pub use read::health::SnapshotHealth;
 pub use read::places::repositories_at;

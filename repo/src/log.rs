@@ -2,7 +2,7 @@
 
 use crate::format::checksum::Checksum;
 use crate::format::info::to_json_within;
-use crate::format::layout::{check_timestamp, timestamp_text};
+use crate::format::layout::{SnapshotId, check_timestamp, timestamp_text};
 use crate::repository::Repository;
 use crate::repository::objects::if_present;
 use coffer_stdx::{Error, Result};
@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 const VERSION: u32 = 1;
 const MAX_BATCH_BYTES: u64 = 16 << 20;
 /// The days with entries that the log keeps. They are counted, not aged, so a wrong clock cannot expire them.
-const KEPT_DAYS: usize = 400;
+pub const KEPT_DAYS: usize = 400;
+/// The folder, beside the days, of entries that the reader of any period needs.
+pub const LASTING: &str = "lasting";
 const DAY_CHARS: usize = "yyyy-mm-dd".len();
 
 /// Entries of one cluster and one day.
@@ -36,7 +38,9 @@ pub struct BatchName {
     pub first_ms: u64,
     /// The time of its latest entry.
     pub last_ms: u64,
-    checksum: Checksum,
+    /// The BLAKE3 of its content, which is the same in every copy.
+    pub checksum: Checksum,
+    pub(crate) bytes: u64,
 }
 
 /// An entry for something that `cofferctl` did without a cluster. Its fields are those of a cluster's entries.
@@ -50,6 +54,9 @@ pub struct Note {
     repository: String,
     label: String,
     detail: String,
+    /// The snapshot's database, if it is known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub database: String,
     /// Whether a person has reduced what can be restored.
     pub weakens: bool,
 }
@@ -58,7 +65,17 @@ impl Note {
     /// A successful action of this `kind`, such as `DROP`, on the snapshot `label`.
     pub fn new(kind: &'static str, label: &str, detail: String) -> Note {
         let (label, repository) = (label.to_owned(), String::new());
-        Note { id: 0, at_ms: 0, kind, outcome: "OK", repository, label, detail, weakens: false }
+        Note {
+            id: 0,
+            at_ms: 0,
+            kind,
+            outcome: "OK",
+            repository,
+            label,
+            detail,
+            database: String::new(),
+            weakens: false,
+        }
     }
 }
 
@@ -67,10 +84,10 @@ pub fn day_of(ms: u64) -> String {
     timestamp_text(ms).chars().take(DAY_CHARS).collect()
 }
 
-fn parse_name(path: String) -> Option<BatchName> {
+fn parse_name(path: String, bytes: u64) -> Option<BatchName> {
     let [first, last, checksum] = path.rsplit('/').next()?.split('.').collect::<Vec<_>>()[..] else { return None };
     let (first_ms, last_ms, checksum) = (first.parse().ok()?, last.parse().ok()?, checksum.parse().ok()?);
-    Some(BatchName { path, first_ms, last_ms, checksum })
+    Some(BatchName { path, first_ms, last_ms, checksum, bytes })
 }
 
 impl Repository {
@@ -83,12 +100,7 @@ impl Repository {
     ) -> Result<()> {
         let times = || entries.iter().map(time_of);
         let Some((first_ms, last_ms)) = times().min().zip(times().max()) else { return Ok(()) };
-        let batch = Batch { format: VERSION, cluster_id: cluster_id.to_owned(), entries };
-        let bytes = to_json_within(&batch, MAX_BATCH_BYTES, "a batch of the log")?;
-        let path = format!("{}/{}/{first_ms}.{last_ms}.{}", self.layout.log(), day_of(first_ms), Checksum::of(&bytes));
-        // The write would create the folders of a lost mount.
-        self.check_there().await?;
-        self.put_small(&path, bytes).await?;
+        let path = self.put_batch(&day_of(first_ms), (first_ms, last_ms), cluster_id, entries).await?;
         self.lock_record(&path, Vec::new()).await?;
         if let Err(error) = self.trim_log().await {
             tracing::warn!(%error, "cannot delete the oldest days of the log");
@@ -103,6 +115,68 @@ impl Repository {
             (note.id, note.at_ms, note.repository) = (id, now_ms, self.info().name.clone());
         }
         self.append_log(&format!("cofferctl-{}", crate::PackPrefix::random()), notes, |note| note.at_ms).await
+    }
+
+    /// Stores an entry in the folder [`LASTING`]. Idempotent.
+    pub async fn append_lasting<T: Serialize>(&self, cluster_id: &str, entry: T, at_ms: u64) -> Result<()> {
+        let path = self.put_batch(LASTING, (at_ms, at_ms), cluster_id, vec![entry]).await?;
+        self.lock_record(&path, Vec::new()).await
+    }
+
+    /// Stores `note` with an unknown outcome before `work` begins, so that a crash cannot hide it, and replaces it afterwards.
+    /// A log that cannot be written, as on full storage, does not stop the work; the second result tells of that.
+    pub async fn noting<T>(
+        &self,
+        note: Note,
+        snapshot: &SnapshotId,
+        work: impl Future<Output = Result<T>>,
+    ) -> (Result<T>, Result<()>) {
+        let (at_ms, writer) = (coffer_stdx::time::now_ms(), format!("cofferctl-{}", crate::PackPrefix::random()));
+        let mut note = Note { id: 1, at_ms, outcome: "UNKNOWN", repository: self.info().name.clone(), ..note };
+        let begun = self.put_batch(&day_of(at_ms), (at_ms, at_ms), &writer, vec![note.clone()]).await;
+        let result = work.await;
+        let error = result.as_ref().err().cloned();
+        let end = async {
+            match &error {
+                None => note.outcome = "OK",
+                Some(error) => note.detail = format!("{}: {error}", note.detail),
+            }
+            if !self.was_refused(snapshot, error.as_ref()).await {
+                self.append_log(&writer, vec![note], |note| note.at_ms).await?;
+            }
+            let Ok(path) = begun else { return Ok(()) };
+            self.delete(path, false).await
+        };
+        (result, end.await)
+    }
+
+    /// Whether a drop or a change of a hold that ended with `error` has left the snapshot as it was.
+    pub async fn was_refused(&self, snapshot: &SnapshotId, error: Option<&Error>) -> bool {
+        use coffer_stdx::ErrorKind::{Conflict, Denied, Invalid, NotFound};
+        error.is_some_and(|error| matches!(error.kind(), Conflict | Denied | Invalid | NotFound))
+// The refusal may concern a pack, after the snapshot has gone.
+&& !self.read_info(snapshot).await.is_err_and(|error| error.kind() == NotFound)
+    }
+
+    /// Whether snapshots were ever copied here. The entries of their backups may be in another log.
+    pub async fn has_copies(&self) -> Result<bool> {
+        self.exists(&self.layout.copy_probe()).await
+    }
+
+    /// Returns the batch's path.
+    async fn put_batch<T: Serialize>(
+        &self,
+        folder: &str,
+        (first_ms, last_ms): (u64, u64),
+        cluster_id: &str,
+        entries: Vec<T>,
+    ) -> Result<String> {
+        let batch = Batch { format: VERSION, cluster_id: cluster_id.to_owned(), entries };
+        let bytes = to_json_within(&batch, MAX_BATCH_BYTES, "a batch of the log")?;
+        let path = format!("{}/{folder}/{first_ms}.{last_ms}.{}", self.layout.log(), Checksum::of(&bytes));
+        // The write would create the folders of a repository that is gone.
+        self.check_there().await?;
+        self.put_small(&path, bytes).await.map(|()| path)
     }
 
     async fn trim_log(&self) -> Result<()> {
@@ -126,19 +200,25 @@ impl Repository {
     /// The batches of one of the [`Repository::log_days`].
     pub async fn log_batches(&self, day: &str) -> Result<Vec<BatchName>> {
         let objects = self.list_small(&format!("{}/{day}", self.layout.log())).await?;
-        Ok(objects.into_iter().filter_map(|object| parse_name(object.path)).collect())
+        Ok(objects.into_iter().filter_map(|object| parse_name(object.path, object.bytes)).collect())
     }
 
     /// Reads a batch; `None` if it has expired since it was listed.
     pub async fn read_log<T: DeserializeOwned>(&self, name: &BatchName) -> Result<Option<Batch<T>>> {
         let path = &name.path;
-        let Some(bytes) = if_present(self.read_small(path, MAX_BATCH_BYTES).await)? else { return Ok(None) };
-        if Checksum::of(&bytes) != name.checksum {
-            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
-        }
+        let Some(bytes) = self.batch_bytes(name).await? else { return Ok(None) };
         let broken = |error| Error::corrupt(format!("'{path}' cannot be read: {error}"));
         let batch: Batch<serde::de::IgnoredAny> = serde_json::from_slice(&bytes).map_err(broken)?;
         crate::check_version(batch.format, VERSION, &format!("'{path}'"))?;
         serde_json::from_slice(&bytes).map(Some).map_err(broken)
+    }
+
+    pub(crate) async fn batch_bytes(&self, name: &BatchName) -> Result<Option<bytes::Bytes>> {
+        let path = &name.path;
+        let Some(bytes) = if_present(self.read_small(path, MAX_BATCH_BYTES).await)? else { return Ok(None) };
+        if Checksum::of(&bytes) != name.checksum {
+            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
+        }
+        Ok(Some(bytes))
     }
 }

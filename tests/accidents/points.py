@@ -87,11 +87,14 @@ def check_complete(model: Model, points: list[Point]) -> None:
 
 
 def archive_rows(points: list[Point]) -> list[tuple]:
-    """What SHOW ARCHIVE must say: the intact ranges and the gaps between them."""
+    """What SHOW ARCHIVE must say: the ranges, and the gaps between intact ones."""
     rows: list[tuple] = []
     covered_ms = 0
-    for point in sorted((one for one in points if one.is_range and one.is_intact), key=lambda one: one.start_ms):
-        if rows and covered_ms + 1 < point.start_ms:
+    for point in sorted((one for one in points if one.is_range), key=lambda one: one.start_ms):
+        if not point.is_intact:
+            rows.append(("DAMAGED", point.start_ms, point.end_ms, point.snapshot.label))
+            continue
+        if covered_ms and covered_ms + 1 < point.start_ms:
             rows.append(("GAP", covered_ms, point.start_ms, "NULL"))
         rows.append(("DAMAGED" if point.message else "RESTORABLE", point.start_ms, point.end_ms, point.snapshot.label))
         covered_ms = max(covered_ms, point.end_ms)

@@ -5,5 +5,6 @@ pub(crate) mod deleted;
 mod facts;
 pub mod read;
 pub mod service;
+pub(crate) mod set_aside;
 
 pub use service::ScanService;

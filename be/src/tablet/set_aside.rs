@@ -24,9 +24,9 @@ use std::sync::atomic::Ordering;
 
 #[derive(Debug)]
 pub(crate) struct SetAside {
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     pub(crate) meta: TabletMeta,
-    replaced: Vec<Rowset>,
+    pub(crate) replaced: Vec<Rowset>,
 }
 
 impl SetAside {

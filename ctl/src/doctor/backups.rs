@@ -6,28 +6,15 @@ use crate::sql::Row;
 
 const CHECK: &str = "backups";
 
-/// The level and advice for each `Cause`, and for each `Status` of an older frontend that has no such column.
-const ADVICE: [(&str, Level, &str); 12] = [
-    ("DAMAGED", Level::Problem, "see SHOW VERIFY, then run REPAIR SNAPSHOT or take a full backup"),
-    ("UNWRITABLE", Level::Problem, "free space with DROP SNAPSHOT and PRUNE, or restore access; see SHOW REPOSITORIES"),
-    (
-        "STALLED",
-        Level::Problem,
-        "remove the cause and the job continues, or cancel it; see SHOW BACKUP, SHOW RESTORE, SHOW COPY or SHOW VERIFY",
-    ),
-    ("FAILING", Level::Problem, "remove the cause, then run the backup again"),
-    ("OVERDUE", Level::Problem, "take a backup, and check SHOW BACKUP SCHEDULES"),
-    ("UNREADABLE", Level::Problem, "check SHOW REPOSITORIES and SHOW BROKER"),
-    ("UNKNOWN", Level::Problem, "check SHOW REPOSITORIES and SHOW BROKER"),
-    ("UNPROTECTED", Level::Warning, "run BACKUP SNAPSHOT or CREATE BACKUP SCHEDULE"),
-    ("CANCELLED", Level::Warning, "run the backup again"),
-    ("CLOCK", Level::Warning, "check the time on every frontend"),
-    ("INCOMPLETE", Level::Warning, "take the backup that is missing"),
-    ("PAUSED", Level::Warning, "resume it when the reason for the pause is gone"),
-];
+/// Databases that one finding names, and lines of a schedule's error that it quotes.
+const MAX_QUOTED: usize = 3;
+/// The causes and statuses that are only warnings, for a frontend of an earlier release, which gives no verdict.
+const MILD: [&str; 9] = ["", "OK", "EMPTY", "WARNING", "UNPROTECTED", "CANCELLED", "CLOCK", "INCOMPLETE", "PAUSED"];
 
 pub(super) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = protection.iter().filter_map(database).collect();
+    let (repeated, first): (Vec<&Row>, Vec<&Row>) =
+        protection.iter().partition(|row| !matches!(row.get("SameProblemAs"), "" | "NULL"));
+    let mut findings: Vec<Finding> = first.into_iter().filter_map(|row| database(row, &repeated)).collect();
     let healthy = protection.iter().filter(|row| row.get("Status") == "OK" && row.get("Cause").is_empty()).count();
     if healthy > 0 {
         findings.push(Finding::ok(CHECK, "databases", format!("{healthy} with a current backup")));
@@ -36,23 +23,34 @@ pub(super) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
     findings
 }
 
-fn database(row: &Row) -> Option<Finding> {
-    let names: Vec<&str> = row.get("Cause").split(',').chain([row.get("Status")]).collect();
-    let (level, advice) = match ADVICE.iter().find(|(name, _, _)| names.contains(name)) {
-        Some(_) if row.get("Detail").contains("RESTORE LOST TABLETS") => (Level::Problem, "restore the lost tablets"),
-        Some((_, level, advice)) => (*level, *advice),
-        None if matches!(row.get("Status"), "OK" | "EMPTY") => return None,
-        None => (Level::Warning, "see SHOW PROC \"/protection\""),
+/// One finding for a database and those of the `repeated` rows that have the same problems.
+fn database(row: &Row, repeated: &[&Row]) -> Option<Finding> {
+    let [name, status, cause] = ["DbName", "Status", "Cause"].map(|column| row.get(column));
+    let level = match row.get("Verdict") {
+        "SAFE" | "EMPTY" => return None,
+        "" if matches!(status, "OK" | "EMPTY") && cause.is_empty() => return None,
+        "" if cause.split(',').chain([status]).all(|word| MILD.contains(&word)) => Level::Warning,
+        "CHECK" | "UNPROTECTED" => Level::Warning,
+        _ => Level::Problem,
     };
-    let state = if row.get("Cause").is_empty() { row.get("Status") } else { row.get("Cause") };
-    let found = format!("{state}: {}", row.get("Detail").replace('\n', "; "));
-    Some(Finding { level, ..Finding::warning(CHECK, &format!("database {}", row.get("DbName")), found, advice) })
+    let others = repeated.iter().filter(|other| other.get("SameProblemAs") == name).map(|other| other.get("DbName"));
+    let others = Some(first_few(others.collect(), ", ")).filter(|names| !names.is_empty());
+    let others = others.map(|names| format!(". The same applies to {names}")).unwrap_or_default();
+    let found =
+        format!("{}: {}{others}", if cause.is_empty() { status } else { cause }, row.get("Detail").replace('\n', "; "));
+    let advice = Some(row.get("Advice")).filter(|advice| !advice.is_empty()).unwrap_or("see SHOW PROC \"/protection\"");
+    Some(Finding { level, ..Finding::warning(CHECK, &format!("database {name}"), found, advice) })
+}
+
+fn first_few(mut all: Vec<&str>, separator: &str) -> String {
+    let more = all.split_off(all.len().min(MAX_QUOTED)).len();
+    all.join(separator) + &if more > 0 { format!(" and {more} more") } else { String::new() }
 }
 
 /// A schedule's errors also cover retention, verification, the global snapshot and databases that do not exist.
 fn schedule(row: &Row) -> Option<Finding> {
     let error = Some(row.get("LastError")).filter(|error| !matches!(*error, "" | "NULL"))?;
-    let (about, found) = (format!("schedule {}", row.get("Name")), error.replace('\n', "; "));
+    let (about, found) = (format!("schedule {}", row.get("Name")), first_few(error.lines().collect(), "; "));
     let finding = Finding::problem(CHECK, &about, found, "remove the cause, then run RUN BACKUP SCHEDULE");
     Some(if row.get("State") == "PAUSED" { Finding { level: Level::Warning, ..finding } } else { finding })
 }
@@ -83,13 +81,12 @@ mod tests {
     }
 
     #[test]
-    fn the_most_urgent_cause_sets_the_level() {
+    fn without_a_verdict_the_most_urgent_cause_sets_the_level() {
         assert_eq!((levels("OK", ""), levels("EMPTY", "")), (vec![Level::Ok], vec![]));
         for cause in ["DAMAGED", "UNWRITABLE", "STALLED", "FAILING,UNPROTECTED", "OVERDUE,PAUSED", "UNREADABLE"] {
             assert_eq!(levels("WARNING", cause), [Level::Problem], "{cause}");
         }
-        for (status, cause) in [("UNPROTECTED", "UNPROTECTED"), ("OK", "PAUSED"), ("WARNING", "NEWER"), ("WARNING", "")]
-        {
+        for (status, cause) in [("UNPROTECTED", "UNPROTECTED"), ("OK", "PAUSED"), ("WARNING", "")] {
             assert_eq!(levels(status, cause), [Level::Warning], "{status} {cause}");
         }
         assert_eq!(levels("OVERDUE", ""), [Level::Problem], "an older frontend has no Cause");
@@ -107,5 +104,21 @@ mod tests {
         let found =
             judge(&[], &[schedule("ACTIVE", "NULL"), schedule("ACTIVE", "retention: full"), schedule("PAUSED", "x")]);
         assert_eq!(found.iter().map(|finding| finding.level).collect::<Vec<_>>(), [Level::Problem, Level::Warning]);
+    }
+
+    #[test]
+    fn one_cause_in_many_databases_is_one_finding_with_the_advice_of_the_frontend() {
+        let row = |at: usize| {
+            let first = if at == 0 { "NULL" } else { "d0" };
+            Row::of(&[
+                ("DbName", &format!("d{at}")),
+                ("Verdict", "AT_RISK"),
+                ("Advice", "act"),
+                ("SameProblemAs", first),
+            ])
+        };
+        let [found] = judge(&Vec::from_iter((0..100).map(row)), &[]).try_into().unwrap();
+        assert_eq!((found.level, found.advice.as_str()), (Level::Problem, "act"));
+        assert!(found.found.ends_with("d1, d2, d3 and 96 more"), "{found:?}");
     }
 }

@@ -188,22 +188,37 @@ fn repository(row: &Row) -> Finding {
 
 fn tables(shown: &ClusterStatus, alive: usize) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for table in &shown.tables {
-        let about = &table.name;
-        if table.replicas.1 > alive {
-            let found = format!("needs {} replicas, but only {alive} backends are alive", table.replicas.1);
-            findings.push(Finding::problem("replicas", about, found, "start or add backends"));
-        }
-        if table.bad > 0 {
-            let found = format!("{} replicas are corrupt", table.bad);
-            let advice = "they are rebuilt from healthy replicas; if this persists, none is left and you must \
-                          RESTORE the table";
-            findings.push(Finding::problem("replicas", about, found, advice));
-        }
-        if table.behind > 0 {
-            let found = format!("{} replicas are missing a version", table.behind);
-            findings.push(Finding::warning("replicas", about, found, "they catch up automatically; check again later"));
-        }
+    // One dead backend affects many tables, so each finding names the first and counts the others.
+    let first = |applies: &dyn Fn(&TableStatus) -> bool| {
+        let mut all = shown.tables.iter().filter(|table| applies(table));
+        let (table, more) = (all.next()?, all.count());
+        Some((
+            table,
+            if more > 0 { format!(", and {more} more table(s) have the same problem") } else { String::new() },
+        ))
+    };
+    if let Some((table, more)) = first(&|table| table.replicas.1 > alive) {
+        let found = format!("needs {} replicas, but only {alive} backends are alive{more}", table.replicas.1);
+        findings.push(Finding::problem("replicas", &table.name, found, "start or add backends"));
+    }
+    if let Some((table, more)) = first(&|table| table.bad > 0) {
+        let advice = "they are rebuilt from healthy replicas; if none is left, check the disks in SHOW BACKENDS, and see \
+                      EXPLAIN RESTORE LOST TABLETS";
+        findings.push(Finding::problem(
+            "replicas",
+            &table.name,
+            format!("{} replicas are corrupt{more}", table.bad),
+            advice,
+        ));
+    }
+    if let Some((table, more)) = first(&|table| table.behind > 0) {
+        let found = format!("{} replicas are missing a version{more}", table.behind);
+        findings.push(Finding::warning(
+            "replicas",
+            &table.name,
+            found,
+            "they catch up automatically; check again later",
+        ));
     }
     findings.extend(shown.health.iter().flat_map(health));
     let single = shown.tables.iter().filter(|table| table.replicas.0 == 1).map(|table| table.name.as_str());

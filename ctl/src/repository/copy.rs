@@ -42,10 +42,11 @@ pub(super) async fn run(source: &Repository, args: &CopyArgs) -> Result<Outcome>
         report = copied?;
         report.warnings.extend(released.err().map(|error| format!("a lease may stay until it expires: {error}")));
     }
-    Ok(outcome(&report, &target.info().name, args.dry_run))
+    Ok(outcome(&report, &target, args.dry_run))
 }
 
-fn outcome(report: &Report, target: &str, dry_run: bool) -> Outcome {
+fn outcome(report: &Report, target: &Repository, dry_run: bool) -> Outcome {
+    let (is_unlocked, target) = (target.lock_refusal().is_some(), &target.info().name);
     let line = |entry: &Entry| {
         let detail = entry
             .error
@@ -69,6 +70,7 @@ fn outcome(report: &Report, target: &str, dry_run: bool) -> Outcome {
         (report.entries.iter().filter(|entry| entry.error.is_none()), if dry_run { "would have" } else { "has" });
     lines.push(format!("repository '{target}' {verb} {} of {} snapshots", done.count(), report.entries.len()));
     let verdict = match report.error().map(|error| error.kind()) {
+        None if is_unlocked => Verdict::Failed,
         None => Verdict::Done,
         Some(ErrorKind::Corrupt) => Verdict::Damaged,
         Some(_) => Verdict::Failed,

@@ -102,7 +102,15 @@ pub(crate) async fn target(at: &LocationArgs, new: NewTarget<'_>) -> Result<Repo
         let store = if new.dry_run { Arc::new(MemoryStore::new()) } else { Arc::clone(&store) };
         Repository::create_with(store, &name, coffer_stdx::time::now_ms(), &credential).await?.0
     };
-    Ok(target.with_object_lock(lock).listing_by_folder(at.location.starts_with("hdfs:")))
+    let target = target.with_object_lock(lock).listing_by_folder(at.location.starts_with("hdfs:"));
+    if new.dry_run {
+        return Ok(target);
+    }
+    let (target, weaker) = Box::pin(target.under_lock_policy()).await?;
+    if let Some(why) = weaker {
+        screen::stderr_line(&format!("cofferctl: warning: the target gets a weaker Object Lock than before: {why}"));
+    }
+    Ok(target)
 }
 
 /// Whether the repository's folder has only what its creation writes before `__repo_info`: another command is creating

@@ -80,6 +80,7 @@ pub(crate) mod in_coverage {
                 gone: Vec::new(),
                 lost_globals: &BTreeSet::new(),
                 faults: &BTreeMap::new(),
+                unreadable: Default::default(),
                 now_ms,
             },
         );

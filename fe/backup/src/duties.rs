@@ -12,7 +12,7 @@ use crate::restore::kind::Restoring;
 use crate::schedule::destination::Role;
 use crate::schedule::runner::Schedules;
 use crate::scheduler::duty::Drivers;
-use crate::status::health::Monitor;
+use crate::status::health::{Monitor, TabletScans};
 use crate::verify::tasks::Verifying;
 use crate::{archive, attachment, copy, drill, history, log, lost, notification};
 use coffer_fe_raft::duty::{self, Duties};
@@ -33,9 +33,12 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(copy::archive::ArchiveCopies(context.clone()))
         .with(log::write::Batches(context.clone()))
         .with(lost::detect::Watch(context.clone()))
+        .with(lost::set_aside::Listings(context.clone()))
         .with(lost::automatic::Rebuilds(context.clone()))
         .with(archive::Rounds { context: context.clone(), flushes: context.shared.flush_archives.subscribe() })
         .with(archive::SnapshotRequests(context.clone()))
+        .with(archive::ends::Ends::new(context.clone()))
+        .with(TabletScans(context.clone(), monitor.clone()))
         .with(audit::AfterEvents(context.clone()))
         .with(audit::Bases { context: context.clone(), checked: Default::default() })
         .with(Indexes(context.clone()))

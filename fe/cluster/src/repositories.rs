@@ -118,9 +118,20 @@ impl<'a> Repositories<'a> {
         self.configured(record, opened.through(store)?.with_open_segments(Vec::new()))
     }
 
+    /// Applies the Object Lock of the repository's properties, or else the one that this cluster has adopted.
+    pub fn with_lock(self, record: &Repository, open: coffer_repo::Repository) -> Result<coffer_repo::Repository> {
+        let adopted = self.meta.view(|state| state.extensions().locks.get(&record.id)?.adopted);
+        Ok(match (protection::object_lock(&record.properties)?, adopted) {
+            (None, Some((period_ms, is_compliance))) => {
+                open.with_adopted_lock(Some(coffer_repo::ObjectLock::new(period_ms, is_compliance)))
+            }
+            (own, _) => open.with_object_lock(own),
+        })
+    }
+
     /// Applies the repository's properties and the damage that this cluster knows of.
     fn configured(self, record: &Repository, open: coffer_repo::Repository) -> Result<coffer_repo::Repository> {
-        let open = open.with_object_lock(protection::object_lock(&record.properties)?);
+        let open = self.with_lock(record, open)?;
         let has_folders = record.location.starts_with("hdfs:") || open.may_be_mount_point();
         let open = open.listing_by_folder(has_folders);
         Ok(self.meta.view(|state| {

@@ -49,11 +49,13 @@ impl State {
         }
     }
 
-    /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused.
+    /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused, but
+    /// halted manual ones do not take its place.
     pub fn has_room_for_drill(&self, is_scheduled: bool) -> bool {
         let drills =
             || self.resilience.drills.keys().filter_map(|id| self.job_summary(*id)).filter(|job| job.is_active);
-        drills().count() < MAX_RUNNING_DRILLS
+        let counts_all = !is_scheduled || self.rules < feature_version::CLAIMS;
+        drills().filter(|job| counts_all || job.schedule.is_some()).count() < MAX_RUNNING_DRILLS
             && !(is_scheduled && drills().any(|job| job.activity() == Activity::Running))
     }
 

@@ -1,9 +1,10 @@
-//! RESTORE LOST TABLETS, SHOW BACKUP LOG, EXPLAIN BACKUP SCHEDULE, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
+//! RESTORE LOST TABLETS, RECOVER, DISMISS,
+//! SHOW BACKUP LOG, EXPLAIN BACKUP SCHEDULE, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
 
-use crate::ast::{AnyStatement, RestoreLostTablets, TablePartitions};
+use crate::ast::{AnyStatement, RestoreLostTablets, SetAsideScope, TablePartitions};
 use crate::cursor::Cursor;
 use crate::table::optional_partitions;
-use crate::{backup, rows};
+use crate::{backup, recycle_bin, rows};
 use coffer_stdx::Result;
 use sqlparser::tokenizer::Token;
 
@@ -31,9 +32,36 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<AnyStatement>> {
         let scope = table_partitions(cursor)?;
         compaction_type(cursor)?;
         AnyStatement::CompactTable(scope)
+    } else if cursor.eat_all(&["RECOVER", "SET"]) {
+        let scope = set_aside_scope(cursor)?;
+        let into = cursor.eat_all(&["INTO", "DATABASE"]).then(|| cursor.name("a database name")).transpose()?;
+        AnyStatement::RecoverSetAside { scope, into }
+    } else if cursor.is("RECOVER") {
+        recycle_bin::recover_or_swap(cursor)?
+    } else if cursor.eat("DISMISS") {
+        dismiss(cursor)?
     } else {
         return Ok(None);
     }))
+}
+
+fn dismiss(cursor: &mut Cursor<'_>) -> Result<AnyStatement> {
+    if cursor.need_one_of(&["SET", "MISDATED"])? == "SET" {
+        return set_aside_scope(cursor).map(AnyStatement::DismissSetAside);
+    }
+    ["MARKERS", "ON"].into_iter().try_for_each(|word| cursor.need(word))?;
+    let repository = cursor.name("a repository name")?;
+    let label = cursor.eat_all(&["FOR", "SNAPSHOT"]).then(|| cursor.name("a snapshot label")).transpose()?;
+    Ok(AnyStatement::DismissMisdated { repository, label })
+}
+
+fn set_aside_scope(cursor: &mut Cursor<'_>) -> Result<SetAsideScope> {
+    ["ASIDE", "ROWS"].into_iter().try_for_each(|word| cursor.need(word))?;
+    let kind = cursor.eat("FOR").then(|| cursor.need_one_of(&["DATABASE", "TABLE"])).transpose()?;
+    Ok(SetAsideScope {
+        database: (kind == Some("DATABASE")).then(|| cursor.name("a database name")).transpose()?,
+        table: (kind == Some("TABLE")).then(|| cursor.object_name("a table name")).transpose()?,
+    })
 }
 
 fn table_partitions(cursor: &mut Cursor<'_>) -> Result<TablePartitions> {

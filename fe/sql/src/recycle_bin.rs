@@ -1,6 +1,6 @@
 //! RECOVER and DROP CATALOG RECYCLE BIN.
 
-use crate::ast::{BinKind, ObjectName, Recover, RecycleBinStatement, Statement};
+use crate::ast::{AnyStatement, BinKind, ObjectName, Recover, RecycleBinStatement, Statement};
 use crate::cursor::Cursor;
 use crate::names;
 use coffer_fe_meta::error::Result;
@@ -36,6 +36,18 @@ pub(super) fn recover(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
     let ObjectName { database, name } = named;
     Ok(Statement::RecycleBin(RecycleBinStatement::Recover(Recover { kind, name, database, id, as_name, table })))
+}
+
+/// Like [`recover`], but a partition that keeps its name may be followed by REPLACE.
+pub(super) fn recover_or_swap(cursor: &mut Cursor<'_>) -> Result<AnyStatement> {
+    Ok(match recover(cursor)? {
+        Statement::RecycleBin(RecycleBinStatement::Recover(recover))
+            if recover.kind == BinKind::Partition && recover.as_name.is_none() && cursor.eat("REPLACE") =>
+        {
+            AnyStatement::SwapPartition(recover)
+        }
+        other => AnyStatement::Base(other),
+    })
 }
 
 pub(super) fn erase(cursor: &mut Cursor<'_>) -> Result<Statement> {

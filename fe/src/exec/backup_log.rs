@@ -11,7 +11,7 @@ use coffer_fe_sql::ast::{RowFilter, RowOperator};
 use std::ops::RangeInclusive;
 
 const TIME: &str = "Time";
-const COLUMNS: [&str; 14] = [
+const COLUMNS: [&str; 15] = [
     TIME,
     "Kind",
     "Outcome",
@@ -26,6 +26,7 @@ const COLUMNS: [&str; 14] = [
     "ClusterId",
     "EntryId",
     "Stored",
+    "Databases",
 ];
 /// Maximum entries that the WHERE clause may select.
 const MAX_ROWS: usize = 100_000;
@@ -91,6 +92,7 @@ fn row(Logged { entry, cluster_id, is_stored, .. }: Logged) -> Vec<Option<String
         cluster_id,
         entry.id.to_string(),
         is_stored.to_string(),
+        entry.databases.map(|all| serde_json::json!(all).to_string()).unwrap_or_default(),
     ];
     cells.into_iter().map(Some).collect()
 }

@@ -7,7 +7,8 @@ use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables,
 use super::{
     account, attachment, backup, backup_log, broker_load, cluster, cluster_recovery, copy, ddl, delete, erasure,
     filter, global, help, history, insert, job_control, lost_tablets, names, node_config, notification, privilege,
-    query, recovery_points, recycle_bin, repository, restore, schedule, set, settings, show, variables, verify, view,
+    query, recovery_points, recycle_bin, repository, restore, schedule, set, set_aside, settings, show, variables,
+    verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
@@ -56,6 +57,17 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
             AnyStatement::ExplainSchedule { name, properties, filter, .. } => {
                 filter::apply(schedule::explain(context, &name, &properties).await?, &filter).map(Answer::Rows)
+            }
+            AnyStatement::RecoverSetAside { scope, into, .. } => {
+                set_aside::recover(context, session, scope, into).await
+            }
+            AnyStatement::DismissSetAside(scope) => set_aside::dismiss(context, session, scope).await,
+            AnyStatement::SwapPartition(recover) => {
+                let author = Author { user: session.user.clone(), kind: String::new() };
+                authored_by(author, recycle_bin::swap_partition(context, session, &recover)).await
+            }
+            AnyStatement::DismissMisdated { repository, label, .. } => {
+                recovery_points::dismiss_misdated(context, &repository, label.as_deref()).await
             }
             _ => Err(Error::bug("a statement has no executor")),
         }

@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 140] = files![
+pub(super) static FILES: [&str; 143] = files![
     "admin-clean-trash",
     "admin-compact-table",
     "admin-set-backend-config",
@@ -53,6 +53,8 @@ pub(super) static FILES: [&str; 140] = files![
     "create-view",
     "delete",
     "describe",
+    "dismiss-misdated-markers",
+    "dismiss-set-aside-rows",
     "drop-backup-schedule",
     "drop-catalog-recycle-bin",
     "drop-database",
@@ -79,6 +81,7 @@ pub(super) static FILES: [&str; 140] = files![
     "pause-verify",
     "prune-repository",
     "recover",
+    "recover-set-aside-rows",
     "repair-snapshot",
     "restore",
     "restore-all-databases",

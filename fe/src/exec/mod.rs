@@ -45,6 +45,7 @@ mod sample;
 pub mod schedule;
 pub mod session;
 pub(crate) mod set;
+mod set_aside;
 pub mod settings;
 pub mod show;
 pub(crate) mod show_dialect;

@@ -274,6 +274,18 @@ pub fn check(context: &Context, session: &Session, statement: &Statement) -> Res
 
 /// Like [`check`], for every statement. Those that [`Statement`] lacks need ADMIN.
 pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnyStatement) -> Result<()> {
+    if let AnyStatement::SwapPartition(recover) = statement
+        && let Some(table) = &recover.table
+    {
+        // What DROP PARTITION and RECOVER PARTITION need.
+        let need = Need::All(vec![
+            Need::OnTable(Alter, table),
+            Need::OnTable(Create, table),
+            Need::IfUnpartitioned(Load, table),
+        ]);
+        let (who, current) = (session.who(), session.database.as_deref());
+        return context.meta.view(|state| meets(state, &state.rights(&who)?, &who, current, &need));
+    }
     statement.as_base().map_or_else(|| need_admin(context, session), |base| check(context, session, base))
 }
 

@@ -1,6 +1,6 @@
-//! SHOW RECOVERY POINTS and SHOW ARCHIVE: two views of the same points.
+//! SHOW RECOVERY POINTS and SHOW ARCHIVE: two views of the same points. Also DISMISS MISDATED MARKERS.
 
-use crate::exec::answer::RowSet;
+use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
 use coffer_fe_backup::repository::points::{self, Listing};
 use coffer_fe_backup::status::archive;
@@ -58,7 +58,7 @@ pub(super) async fn show(context: &Context, repository: &str, database: Option<&
     Ok(set)
 }
 
-/// One row for each restorable range, and one for each gap between two.
+/// One row for each range, and one for each gap between two restorable ones.
 pub(super) async fn show_archive(context: &Context, repository: &str) -> Result<RowSet> {
     let (repository, listing) = list(context, repository, None).await?;
     let state = context.meta.view(State::clone);
@@ -66,9 +66,11 @@ pub(super) async fn show_archive(context: &Context, repository: &str) -> Result<
         RowSet::new(["Database", "State", "StartTime", "EndTime", "Lag", "FirstSnapshot", "ClusterId", "Message"]);
     for database in listing.points.databases() {
         let mut covered_ms = None;
-        for range in
-            database.points().iter().filter(|point| point.is_range() && point.condition() == Condition::Restorable)
-        {
+        for range in database.points().iter().filter(|point| point.is_range()) {
+            if range.condition() != Condition::Restorable {
+                set.push(archive_row(&state, repository, range));
+                continue;
+            }
             if let Some(end_ms) = covered_ms.filter(|end_ms| end_ms + 1 < range.start_ms) {
                 let (start, end, message) =
                     (exact_time(end_ms), exact_time(range.start_ms), "These times cannot be restored");
@@ -86,13 +88,14 @@ pub(super) async fn show_archive(context: &Context, repository: &str) -> Result<
 
 fn archive_row(state: &State, repository: RepositoryId, range: &RecoveryPoint) -> [String; 8] {
     let is_damaged = matches!(range.ending, Some(Ending::Damage(_)));
-    let may_grow = !is_damaged && range.ending != Some(Ending::Exact);
+    let may_grow = range.condition() == Condition::Restorable && !is_damaged && range.ending != Some(Ending::Exact);
     let last = range.segments().next_back().filter(|_| may_grow).map(|id| id.to_string());
     let own = state.archives_in(repository).find(|(.., archive)| {
         archive.segment.as_ref().is_some_and(|open| Some(&open.anchor.pack_prefix) == last.as_ref())
     });
     let lag = own.and_then(|(db, schedule, _)| archive::lag_ms(state, schedule, db, now_ms()));
     let (status, message) = match own.and_then(|(db, schedule, _)| archive::problem(state, schedule, db, now_ms())) {
+        _ if range.condition() != Condition::Restorable => (range.condition().name(), range.message()),
         Some((_, problem)) => ("BEHIND", format!("The archive {problem}")),
         None => (if is_damaged { "DAMAGED" } else { "RESTORABLE" }, range.message()),
     };
@@ -106,6 +109,12 @@ fn archive_row(state: &State, repository: RepositoryId, range: &RecoveryPoint) -
         range.cluster_id.clone(),
         message,
     ]
+}
+
+pub(super) async fn dismiss_misdated(context: &Context, repository: &str, label: Option<&str>) -> Result<Answer> {
+    let (affected, warning) =
+        Box::pin(coffer_fe_backup::restore::misdated::dismiss(&context.backup(), repository, label)).await?;
+    Ok(Answer::Done(Done { affected, warnings: Vec::from_iter(warning), ..Done::default() }))
 }
 
 async fn list(context: &Context, repository: &str, database: Option<&str>) -> Result<(RepositoryId, Listing)> {

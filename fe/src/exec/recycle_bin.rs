@@ -7,7 +7,7 @@ use crate::exec::filter;
 use crate::exec::session::Session;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_meta::catalog::recycle_bin::{BinEntry, Dropped};
-use coffer_fe_meta::command::Command;
+use coffer_fe_meta::command::{Command, UndoChange};
 use coffer_fe_meta::definition::{Definition, NewTexts};
 use coffer_fe_meta::error::{self, Error, Result};
 use coffer_fe_meta::state::State;
@@ -32,6 +32,22 @@ pub(super) async fn recover(context: &Context, session: &Session, recover: &Reco
     let definition = Definition::Recover { entry, name: recover.as_name.clone(), now_ms: now_ms(), views };
     context.meta.propose(Command::Define(definition)).await?;
     Ok(Answer::ok())
+}
+
+/// RECOVER PARTITION ... REPLACE.
+pub(super) async fn swap_partition(context: &Context, session: &Session, recover: &Recover) -> Result<Answer> {
+    let state = context.meta.view(State::clone);
+    // With a name to recover it under, the search does not mind that its own is taken.
+    let named = Recover { as_name: Some(recover.name.clone()), ..recover.clone() };
+    let entry = find(&state, &named, session.database.as_deref())?;
+    let Some(&Dropped::Partition { db, table, .. }) = state.bin.get(&entry).map(|entry| &entry.what) else {
+        return Err(Error::bug("REPLACE found no partition"));
+    };
+    let current = state.table_by_id(db, table).and_then(|(_, table)| table.partition(&recover.name));
+    wait_for_visible_loads(context, db, Some(table), current.map(|partition| partition.id)).await;
+    check_copy_exists(context, &state, entry).await?;
+    let swap = UndoChange::SwapPartition { db, table, partition: PartitionId(entry), now_ms: now_ms() };
+    context.meta.propose(Command::Undo(swap)).await.map(|_| Answer::ok())
 }
 
 /// Refuses an overwrite's copy of which a tablet is on no backend, as when the backends were too old to make it.
@@ -129,9 +145,8 @@ fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> 
             let taken = !table.partition_columns.is_empty() && table.partition(&recover.name).is_some();
             if recover.as_name.is_none() && taken {
                 return Err(Error::already_exists(format!(
-                    "partition[{}] already exist in table[{}]: to undo a restore, TRUNCATE or overwrite, move the current \
-                     partition to the recycle bin with ALTER TABLE {1} DROP PARTITION {0}, then RECOVER the earlier \
-                     one by its id from SHOW CATALOG RECYCLE BIN",
+                    "partition[{}] already exist in table[{}]: to undo a restore, TRUNCATE or overwrite, add REPLACE, \
+                     which moves the current partition to the recycle bin as DROP PARTITION does",
                     recover.name, table.name
                 ))
                 .numbered(error::number::SAME_PARTITION));

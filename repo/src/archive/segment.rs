@@ -1,5 +1,6 @@
 //! Lists the segments of the archive and reads their records.
 
+use super::cuts::Markers;
 use crate::format::info::to_json;
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
@@ -29,10 +30,18 @@ pub(crate) struct Segment {
     pub(crate) head: SegmentHead,
     /// The last record of the segment before this one.
     pub(crate) previous: Option<Link>,
-    /// The highest record that a later segment, a cut marker or this cluster knows of.
+    /// The highest record that a later segment, an end marker or this cluster knows of.
     pub(crate) known_last: u64,
     /// Whether a later segment continues it.
     pub(crate) is_closed: bool,
+    /// The record that its end marker names.
+    pub(crate) marked_end: Option<u64>,
+}
+
+impl Segment {
+    pub(crate) fn new(head: SegmentHead, previous: Option<Link>) -> Segment {
+        Segment { head, previous, known_last: 0, is_closed: false, marked_end: None }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -45,8 +54,7 @@ pub(crate) struct Segments {
     pub(crate) has_renames: bool,
     /// Whether the folder of markers for misdated backups exists.
     pub(crate) has_misdated: bool,
-    /// Whether the folder of markers for partly copied segments exists.
-    pub(crate) has_cuts: bool,
+    pub(crate) markers: Markers,
 }
 
 impl Segments {
@@ -58,6 +66,20 @@ impl Segments {
     /// The number of the last record of each segment that another one continues. The earlier segment may be gone.
     pub(crate) fn ends(&self) -> BTreeMap<PackPrefix, u64> {
         self.readable.iter().filter_map(|segment| segment.previous).map(|link| (link.segment, link.number)).collect()
+    }
+
+    /// The segments of the same database and schedule as `head`.
+    pub(crate) fn series_of<'a>(&'a self, head: &'a SegmentHead) -> impl Iterator<Item = &'a Segment> {
+        self.readable
+            .iter()
+            .filter(|one| one.head.source() == head.source() && one.head.schedule_id == head.schedule_id)
+    }
+
+    /// Whether a prune may have deleted the absent segment that `head` describes because of its age.
+    fn has_outlived(&self, head: &SegmentHead) -> bool {
+        let later = || self.series_of(head).map(|one| &one.head).filter(|one| one.start_ms > head.start_ms);
+        let end_ms = later().map(|next| next.start_ms).min();
+        end_ms.is_some_and(|end_ms| later().any(|one| one.start_ms - end_ms >= one.retention_ms))
     }
 
     /// The segments that `is_root` accepts, and all that follow them in a timeline.
@@ -115,13 +137,17 @@ impl Repository {
         self.summary_cache.iter().for_each(|cache| cache.retain_segments(&ids.iter().copied().collect()));
         let mut found = self.read_heads(ids.clone(), source).await?;
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
-        if has(self.layout.cuts()) {
-            self.unlink_cut(&mut found).await?;
-        }
+        let markers = if has(self.layout.cuts()) { self.segment_markers().await? } else { Markers::default() };
+        self.add_lost(&mut found, &markers).await?;
+        self.unlink_cut(&mut found, &markers).await?;
         for link in found.values().filter_map(|segment| segment.previous).collect::<Vec<_>>() {
             if let Some(earlier) = found.get_mut(&link.segment) {
                 (earlier.known_last, earlier.is_closed) = (earlier.known_last.max(link.number), true);
             }
+        }
+        for (id, one) in &mut found {
+            one.marked_end = markers.end_of(*id);
+            one.known_last = one.known_last.max(one.marked_end.filter(|_| !one.is_closed).unwrap_or(0));
         }
         let mut unreadable = BTreeSet::new();
         for id in ids.into_iter().filter(|id| !found.contains_key(id)) {
@@ -139,7 +165,7 @@ impl Repository {
             unreadable,
             has_renames: has(self.layout.renames()),
             has_misdated: has(self.layout.misdated()),
-            has_cuts: has(self.layout.cuts()),
+            markers,
         })
     }
 
@@ -148,43 +174,54 @@ impl Repository {
         let heads = concurrently(ids, |id| self.read_head(id, source).boxed()).await?;
         let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
         for (head, last) in self.open_segments.iter() {
-            let lost = || Segment { head: head.clone(), previous: None, known_last: 0, is_closed: false };
+            let lost = || Segment::new(head.clone(), None);
             found.entry(head.id).or_insert_with(lost).known_last = last.number;
         }
         Ok(found)
     }
 
+    /// Adds the segments of which only an end marker is left, unless they are old enough to have expired. Release 0.3.0
+    /// prunes a segment without its marker.
+    async fn add_lost(&self, segments: &mut BTreeMap<PackPrefix, Segment>, markers: &Markers) -> Result<()> {
+        let absent = Vec::from_iter(markers.ends.iter().copied().filter(|(id, _)| !segments.contains_key(id)));
+        if absent.is_empty() {
+            return Ok(());
+        }
+        let described = concurrently(absent, |(id, number)| self.read_end_marker(id, number).boxed()).await?;
+        let lost = Vec::from_iter(described.into_iter().flatten().map(|one| Segment::new(one.segment, one.previous)));
+        let all = Segments { readable: segments.values().chain(&lost).cloned().collect(), ..Segments::default() };
+        segments.extend(lost.into_iter().filter(|one| !all.has_outlived(&one.head)).map(|one| (one.head.id, one)));
+        Ok(())
+    }
+
     /// Starts a new timeline after each segment whose end has not been copied here. Otherwise it would count as damaged.
-    async fn unlink_cut(&self, segments: &mut BTreeMap<PackPrefix, Segment>) -> Result<()> {
-        for id in self.cut_segments().await? {
-            let arrived = match segments.get_mut(&id) {
-                Some(cut) => self.cut_position(id).await?.inspect(|last| cut.known_last = cut.known_last.max(*last)),
-                None => None,
-            };
-            for next in segments.values_mut() {
-                if let Some(link) = next.previous.filter(|link| link.segment == id && arrived < Some(link.number))
-                    && !self.exists(&self.layout.record(id, link.number)).await?
-                {
-                    next.previous = None;
-                }
-            }
+    async fn unlink_cut(&self, segments: &mut BTreeMap<PackPrefix, Segment>, markers: &Markers) -> Result<()> {
+        let is_doubtful =
+            |link: &Link| markers.cuts.contains(&link.segment) && markers.end_of(link.segment) < Some(link.number);
+        let doubtful =
+            segments.values().filter_map(|next| Some((next.head.id, next.previous.filter(is_doubtful)?))).collect();
+        let look = |(next, link): (PackPrefix, Link)| {
+            async move { Ok((!self.exists(&self.layout.record(link.segment, link.number)).await?).then_some(next)) }
+                .boxed()
+        };
+        for next in concurrently(doubtful, look).await?.into_iter().flatten() {
+            segments.entry(next).and_modify(|next| next.previous = None);
         }
         Ok(())
     }
 
-    async fn read_head(&self, id: PackPrefix, source: Source) -> Result<Option<Segment>> {
-        let segment = |head, previous| Segment { head, previous, known_last: 0, is_closed: false };
+    pub(super) async fn read_head(&self, id: PackPrefix, source: Source) -> Result<Option<Segment>> {
         let cache = self.summary_cache.as_ref();
         if let Some((head, previous)) = cache.and_then(|cache| cache.head(id, source)) {
-            return Ok(Some(segment(head, previous)));
+            return Ok(Some(Segment::new(head, previous)));
         }
         if let Ok((first, _)) = unless_outage(self.read_record(id, 0).await)? {
             cache.inspect(|cache| cache.record_head((first.segment.clone(), first.previous), Source::Known));
-            return Ok(Some(segment(first.segment, first.previous)));
+            return Ok(Some(Segment::new(first.segment, first.previous)));
         }
         for number in self.record_numbers(id).await?.into_iter().take(HEAD_ATTEMPTS) {
             if let Ok((other, _)) = unless_outage(self.read_record(id, number).await)? {
-                return Ok(Some(segment(other.segment, None)));
+                return Ok(Some(Segment::new(other.segment, None)));
             }
         }
         Ok(None)

@@ -32,6 +32,8 @@ struct Wanted {
     previous: Option<Link>,
     last: u64,
     is_closed: bool,
+    /// Its end marker in the source, if that is known.
+    marked_end: Option<u64>,
     /// Its last record that the target is known to have.
     copied: Option<Link>,
 }
@@ -91,24 +93,10 @@ impl Archives<'_> {
         let stored = self.target.cached_segments().await?;
         let wanted: BTreeSet<_> = by_database.values().flatten().map(|segment| segment.head.id).collect();
         let (present, ends) = &(stored.ids(), stored.ends());
-        for id in &self.source.cut_segments().await? & &wanted {
+        for id in &self.source.segment_markers().await?.cuts & &wanted {
             // If the target has the segment and continues it, it has had the end, and a marker would hide its loss.
             if !present.contains(&id) || !ends.contains_key(&id) {
                 self.target.mark_cut(id).await?;
-            }
-        }
-        // No later segment will ever name the last record of one that has expired in the source, so a marker must.
-        let marked = if stored.has_cuts { self.target.cut_segments().await? } else { BTreeSet::new() };
-        for Segment { head, .. } in stored.readable.iter().filter(|one| !one.is_closed) {
-            let mut offered = by_database.get(&(head.cluster_id.clone(), head.database_id)).into_iter().flatten();
-            if !wanted.contains(&head.id)
-                && !marked.contains(&head.id)
-                && offered.any(|one| {
-                    one.head.schedule_id == head.schedule_id
-                        && (one.head.job, one.head.start_ms) > (head.job, head.start_ms)
-                })
-            {
-                self.target.mark_cut(head.id).await?;
             }
         }
         let copy = |segments: Vec<Segment>| {
@@ -126,7 +114,7 @@ impl Archives<'_> {
         let each = stream::iter(by_database.into_values().collect::<Vec<_>>()).map(copy).buffer_unordered(DATABASES);
         let entries: Vec<ArchiveEntry> = each.try_collect().boxed().await?;
         entries.into_iter().for_each(|entry| done.add(entry));
-        self.target.advance_cuts().await.map(|()| done)
+        self.target.advance_all_ends().await.map(|()| done)
     }
 
     async fn to_ends(self, segments: Vec<Segment>) -> Result<Vec<Wanted>> {
@@ -139,6 +127,7 @@ impl Archives<'_> {
                     previous: segment.previous,
                     last,
                     is_closed: segment.is_closed,
+                    marked_end: segment.marked_end,
                     copied: None,
                 })
             }
@@ -154,10 +143,7 @@ impl Archives<'_> {
             let Err(error) = unless_transient(self.copy_segment(&wanted, mover, &mut done).boxed().await)? else {
                 continue;
             };
-            let is_gone = self.source.is_expired(wanted.id).await?
-                || self.source.entries_in(&self.source.layout.segment(wanted.id), false).await?.is_empty();
-            self.source.check_there().await?;
-            if !is_gone {
+            if !self.source.was_pruned(wanted.id, wanted.marked_end).await? {
                 done.fail(Error::new(error.kind(), format!("'{}': {error}", self.source.layout.segment(wanted.id))));
             }
         }
@@ -185,7 +171,7 @@ impl Archives<'_> {
         match unless_transient(copy.run(wanted.last, mover, done).await)? {
             Ok(()) if wanted.is_closed => target.delete(marker, false).await,
             Ok(()) => Ok(()),
-            Err(error) => target.advance_cuts().await.and(Err(error)),
+            Err(error) => target.advance_all_ends().await.and(Err(error)),
         }
     }
 
@@ -209,15 +195,12 @@ impl Archives<'_> {
         }
         let chain = self.chain(copied, wanted, is_first_call || copied.is_some()).await?;
         if let Some(link) = copied.filter(|link| chain.first().is_none_or(|first| first.id != link.segment)) {
-            let rest = self.rest_of_timeline(link, &chain).await?;
-            let is_unnamed = |one: &Segment| one.head.id == link.segment && !one.is_closed;
-            if rest.is_empty()
-                && self.target.cached_segments().await?.readable.iter().any(is_unnamed)
-                && !self.target.exists(&self.target.layout.cut_marker(link.segment)).await?
-            {
-                self.target.mark_cut(link.segment).await?;
-            }
+            let rest = self.ended_timelines(link, wanted, &chain).await?;
+            let ended = BTreeSet::from_iter(rest.iter().map(|one| one.id).chain([link.segment]));
             self.copy(rest, mover).await?;
+            let mut stored = self.target.cached_segments().await?.readable;
+            stored.retain(|one| !one.is_closed && ended.contains(&one.head.id));
+            self.target.advance_ends(stored).await?;
         }
         if chain.is_empty() {
             return Ok(false);
@@ -254,7 +237,14 @@ impl Archives<'_> {
             next = first.previous;
             let here = copied.filter(|copied| copied.segment == link.segment);
             let (is_continued, is_closed) = (here.is_some(), link != wanted);
-            chain.push(Wanted { id: link.segment, previous: next, last: link.number, is_closed, copied: here });
+            chain.push(Wanted {
+                id: link.segment,
+                previous: next,
+                last: link.number,
+                is_closed,
+                marked_end: None,
+                copied: here,
+            });
             if is_continued || self.target.has_info(&first.segment.snapshot).await? {
                 usable = chain.len();
                 next = next.filter(|_| !is_continued && from_earliest);
@@ -266,10 +256,20 @@ impl Archives<'_> {
         Ok(chain)
     }
 
-    /// What the source still has of a timeline that has ended after `copied`.
-    async fn rest_of_timeline(self, copied: Link, later: &[Wanted]) -> Result<Vec<Wanted>> {
-        let mut segments = self.source.cached_segments().await?;
-        let ids = segments.reachable(|segment| segment.head.id == copied.segment);
+    /// What the source still has of the timeline of `copied`, and of those between it and `wanted`.
+    async fn ended_timelines(self, copied: Link, wanted: Link, later: &[Wanted]) -> Result<Vec<Wanted>> {
+        let (mut segments, mut roots) = (self.source.cached_segments().await?, BTreeSet::from([copied.segment]));
+        let own = segments
+            .readable
+            .iter()
+            .filter(|one| one.head.id == wanted.segment)
+            .flat_map(|one| segments.series_of(&one.head));
+        let mut between = Vec::from_iter(own.map(|one| &one.head).take_while(|head| head.id != wanted.segment));
+        between.drain(..between.iter().position(|head| head.id == copied.segment).map_or(0, |at| at + 1));
+        for head in between {
+            roots.extend(self.target.has_info(&head.snapshot).await?.then_some(head.id));
+        }
+        let ids = segments.reachable(|segment| roots.contains(&segment.head.id));
         segments.readable.retain(|one| ids.contains(&one.head.id) && later.iter().all(|other| other.id != one.head.id));
         self.to_ends(segments.readable).await
     }

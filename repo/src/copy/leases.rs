@@ -69,6 +69,18 @@ impl Leases {
         Ok(())
     }
 
+    /// Takes over the leases that another process has written for this copy.
+    pub async fn resume(&self, source: &Repository, target: &Repository) -> Result<()> {
+        let mut held = self.held.lock().await;
+        if held.source.is_none() && self.is_source_writable {
+            held.source = source.copy_lease(&self.names[0]).await?.map(|(snapshots, _)| snapshots);
+        }
+        if held.target.is_none() {
+            held.target = target.copy_lease(&self.names[1]).await?;
+        }
+        Ok(())
+    }
+
     /// Extends the leases that have been taken. A running copy does so itself; call this while it is stopped.
     pub async fn renew(&self, source: &Repository, target: &Repository) -> Result<()> {
         let held = self.held.lock().await;
@@ -78,7 +90,7 @@ impl Leases {
 
     /// Ends the leases. An unfinished copy leaves an expired one in the target, which tells PRUNE what it may have left.
     pub async fn release(&self, source: &Repository, target: &Repository, has_finished: bool) -> Result<()> {
-        let held = std::mem::take(&mut *self.held.lock().await);
+        let mut held = self.held.lock().await;
         let in_source =
             async { if held.source.is_some() { source.release_lease(&self.names[0]).await } else { Ok(()) } };
         let in_target = async {
@@ -89,7 +101,7 @@ impl Leases {
             }
         };
         let (in_source, in_target) = futures::join!(in_source, in_target);
-        in_source.and(in_target)
+        in_source.and(in_target).map(|()| *held = Held::default())
     }
 
     /// A full or read-only source must not prevent its own rescue, so a failure is only logged.

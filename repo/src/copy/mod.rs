@@ -3,10 +3,11 @@
 //! Objects keep their names and plaintext, so the target's content is the only checkpoint: a repeated copy moves what
 //! is still missing. A copy deletes nothing but its leases and markers.
 //!
-//! Modules, bottom to top: `report`, `leases`, `packs`, `snapshot` | `round`, `segment` | `archive`.
+//! Modules, bottom to top: `report`, `leases`, `log`, `packs`, `snapshot` | `round`, `segment` | `archive`.
 
 mod archive;
 mod leases;
+mod log;
 mod packs;
 mod report;
 mod round;
@@ -122,6 +123,20 @@ impl<'a> Copier<'a> {
             report.archive = self.archives().copy_all(mover).boxed().await?;
         }
         self.archives().bring_marks().boxed().await?;
+        if self.labels.is_none() || self.is_scheduled {
+            match log::bring(self.source, self.target, self.is_scheduled).boxed().await {
+                Err(error) if error.kind().is_transient() && !self.is_scheduled => return Err(error),
+                brought => report
+                    .warnings
+                    .extend(brought.err().map(|error| format!("Part of the log was not copied: {error}"))),
+            }
+        }
+        let unlocked = |why| {
+            format!(
+                "The copies lack the target's Object Lock: {why}. Allow locking or set object_lock.retention, and copy again"
+            )
+        };
+        report.warnings.extend(self.target.lock_refusal().map(unlocked));
         self.conclude(report).await
     }
 
@@ -165,27 +180,50 @@ impl<'a> Copier<'a> {
             round.plan_locks(&leases.target_path(target)).boxed().await?;
             round.transfer(mover).boxed().await?;
             round.commit().boxed().await?;
-            self.bring_holds(&next).boxed().await?;
             entries.extend(round.into_entries());
+            let tried = Vec::from_iter(next.into_iter().filter(|id| !queue.contains(id)));
+            for (id, error) in self.bring_holds(&tried).boxed().await? {
+                let (label, timestamp) = (id.label().to_owned(), id.timestamp().to_owned());
+                match entries.iter_mut().find(|entry| entry.label == label && entry.timestamp == timestamp) {
+                    Some(entry) => _ = entry.error.get_or_insert(error),
+                    None if queue.contains(&id) => {}
+                    None => entries.push(Entry {
+                        label,
+                        timestamp,
+                        was_present: true,
+                        error: Some(error),
+                        ..Entry::default()
+                    }),
+                }
+            }
         }
         Ok(entries)
     }
 
-    /// Holds those of `snapshots` that are held in the source, if the target has them. It releases no hold, so that one
-    /// mistake cannot unprotect both sides.
-    async fn bring_holds(self, snapshots: &[SnapshotId]) -> Result<()> {
-        let mut wanted = self.source.holds().await?;
-        self.source.check_there().await?;
-        wanted.retain(|id| self.is_scheduled || snapshots.contains(id));
+    /// Holds those of `snapshots` that are or may be held in the source, if the target has them, and returns the refusals. It
+    /// releases no hold, so that one mistake cannot unprotect both sides.
+    async fn bring_holds(self, snapshots: &[SnapshotId]) -> Result<Vec<(SnapshotId, Error)>> {
+        let mut refused = Vec::new();
+        let wanted = if self.is_scheduled {
+            // A search for renamed holds lists every label. A schedule leaves that to the retention of its copies.
+            let holds = self.source.holds().await?;
+            self.source.check_there().await?;
+            holds
+        } else {
+            self.source.possibly_held(snapshots).await?.into_iter().filter(|id| snapshots.contains(id)).collect()
+        };
         if !wanted.is_empty() {
             for id in &wanted - &self.target.holds().await? {
                 match self.target.set_hold(&id, true).await {
-                    Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => {}
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) if error.kind() == ErrorKind::Conflict => {
+                        refused.push((id, Error::conflict(format!("its hold cannot be set in the target: {error}"))))
+                    }
                     held => held?,
                 }
             }
         }
-        Ok(())
+        Ok(refused)
     }
 
     async fn conclude(self, mut report: Report) -> Result<Report> {
@@ -212,7 +250,7 @@ impl<'a> Copier<'a> {
         );
         let lacks_lock = self.target.lacks_lock_settings().await?;
         warn(
-            lacks_lock,
+            lacks_lock && self.target.lock_refusal().is_none(),
             "The target has snapshots under Object Lock, but these copies get no lock. To lock them, set object_lock.retention on it in a cluster, and copy again there",
         );
         if self.labels.is_none() {

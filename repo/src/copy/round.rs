@@ -123,7 +123,7 @@ impl<'a> Round<'a> {
     pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>) -> Result<()> {
         let (source, target, jobs) = (self.source, self.target, self.references.jobs());
         let (offered, stored) = futures::try_join!(source.packs_of(&jobs), target.packs_of(&jobs))?;
-        let (source_health, target_health) = futures::try_join!(source.health(), target.health())?;
+        let (source_health, target_health) = futures::try_join!(source.recorded_health(), target.recorded_health())?;
         let size = |packs: &Packs, pack: &PackId| packs.get(pack).map_or(0, |stat| stat.bytes);
         let mut reused = Vec::new();
         for (pack, usage) in &self.references.packs {
@@ -266,6 +266,9 @@ impl<'a> Round<'a> {
                 Err(error) => return Ok(Err(error)),
             };
         }
+        if !snapshot.is_present || snapshot.is_damaged {
+            target.mark_unconfirmed(&snapshot.id, retention.is_some()).await?;
+        }
         snapshot.publish(target).await?;
         let Some(retention) = retention else { return Ok(Ok(())) };
         unless_transient(target.lock_info(&snapshot.id, retention).await)
@@ -290,7 +293,7 @@ impl<'a> Round<'a> {
     /// Lists a snapshot as damaged until a copy has confirmed and locked it. Its info stays, since another copy may have
     /// just done so.
     async fn mark_doubtful(&self, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<()> {
-        let (mut health, mut has_changed) = (self.target.health().await?, false);
+        let (mut health, mut has_changed) = (self.target.recorded_health().await?, false);
         for (at, (snapshot, _)) in self.members.iter().enumerate() {
             let mark = match &published[at] {
                 Err(_) if !self.target.has_info(&snapshot.id).await? => continue,
@@ -298,8 +301,17 @@ impl<'a> Round<'a> {
                 Err(_) if snapshot.is_unlocked(self.target).await? => Some(UNLOCKED.to_owned()),
                 _ => None,
             };
-            let known = &mut health.snapshots.entry(snapshot.id.clone()).or_default().metadata_damage;
-            if mark.is_none() && known.as_deref() == Some(UNLOCKED) && self.target.lacks_lock_settings().await? {
+            let entry = health.snapshots.entry(snapshot.id.clone()).or_default();
+            if !snapshot.is_present {
+                // What was read of an earlier copy, since dropped, says nothing about this one.
+                has_changed |= std::mem::take(&mut entry.verified_ms) > 0;
+                has_changed |= health.drilled.remove(&snapshot.id).is_some();
+            }
+            let known = &mut entry.metadata_damage;
+            if mark.is_none()
+                && known.as_deref() == Some(UNLOCKED)
+                && (self.target.lock_refusal().is_some() || self.target.lacks_lock_settings().await?)
+            {
                 continue;
             }
             let is_own = |text: &str| [UNCONFIRMED, UNLOCKED, OBJECTS_DELETED].contains(&text);
@@ -307,6 +319,11 @@ impl<'a> Round<'a> {
                 (*known, has_changed) = (mark, true);
             }
         }
-        if has_changed { self.target.write_health(&mut health).await } else { Ok(()) }
+        if has_changed {
+            self.target.write_health(&mut health).await?;
+        }
+        let mut markers = Vec::from_iter(self.members.iter().map(|(one, _)| self.target.unconfirmed_marker(&one.id)));
+        markers.retain(|path| health.unconfirmed.contains_key(path));
+        self.target.delete_all(markers).await
     }
 }

@@ -31,7 +31,7 @@ impl Repository {
         Err(Error::corrupt(format!("snapshot {} is damaged, because {OBJECTS_DELETED}", lost.join(", "))))
     }
 
-    pub(super) async fn lacks_something(&self, snapshot: &SnapshotId) -> Result<bool> {
+    pub(crate) async fn lacks_something(&self, snapshot: &SnapshotId) -> Result<bool> {
         let info = self.read_info(snapshot).await?;
         let objects = self.objects_of(snapshot).await?;
         let mut packs = BTreeSet::new();

@@ -1,6 +1,7 @@
 //! Deletes snapshots, unreferenced objects and whole repositories.
 
 mod audit;
+pub(crate) mod by_label;
 pub(crate) mod cleanup;
 mod collector;
 mod expiry;

@@ -390,6 +390,17 @@ impl Layout {
         format!("{}/{segment}", self.cuts())
     }
 
+    /// It shares the folder of the cut markers, which release 0.3.0 does not search for snapshots.
+    pub(crate) fn end_marker(&self, segment: PackPrefix, number: u64) -> String {
+        format!("{}/{segment}_{number}", self.cuts())
+    }
+
+    pub(crate) fn parse_end_marker(&self, path: &str) -> Option<(PackPrefix, u64)> {
+        let (segment, number) = path.rsplit('/').next()?.split_once('_')?;
+        let (segment, number) = (segment.parse().ok()?, number.parse().ok()?);
+        (self.end_marker(segment, number) == path).then_some((segment, number))
+    }
+
     /// Earlier releases search any other unknown folder for snapshots, and stop pruning if it is too large.
     pub(crate) fn log(&self) -> String {
         format!("{}/{ROOT_PREFIX}.log", self.root)

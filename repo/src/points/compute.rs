@@ -74,7 +74,7 @@ fn date_snapshots(instants: &mut [RecoveryPoint], segments: &[Surveyed], trusted
         let times: Vec<u64> = runs.iter().map(|run| run.start_ms).collect();
         let dated = |at: usize| {
             let may_step = at > 0 && times[at] < times[at - 1];
-            let mark = Mark { ahead: runs[at].corrected_ms.and(Some(0)), behind: None };
+            let mark = Mark { ahead: runs[at].corrected_ms.and(Some(0)), ..Mark::default() };
             Dated { times: &times[at..=at], mark, schedule: "", may_step, timeline_end: at }
         };
         let trusted = clock::judge(&Vec::from_iter((0..times.len()).map(dated))).trusted;

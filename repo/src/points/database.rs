@@ -16,6 +16,8 @@ pub struct RecoveryPoints {
     /// By cluster id and database id.
     pub(super) databases: BTreeMap<(String, u64), DatabasePoints>,
     pub(super) new_markers: Markers,
+    /// The correction that must not mark each of these again.
+    pub(super) dismissed: BTreeMap<Stored, u64>,
 }
 
 /// The points of one database under all its names, or the global snapshots of one cluster.
@@ -60,7 +62,8 @@ impl RecoveryPoints {
             database.nameless = Arc::clone(&nameless);
             database.compute();
         }
-        RecoveryPoints { databases, new_markers: Markers::default() }
+        let dismissed = marks.iter().filter_map(|(one, mark)| Some((one.clone(), mark.dismissed?))).collect();
+        RecoveryPoints { databases, new_markers: Markers::default(), dismissed }
     }
 
     /// The markers that these points take into account, but that the repository does not have yet.
@@ -89,6 +92,11 @@ impl RecoveryPoints {
 }
 
 impl DatabasePoints {
+    /// Whether reading its points has found a corrupt record or an unreadable snapshot.
+    pub fn has_discovered_damage(&self) -> bool {
+        !self.discovered.is_empty() || !self.unreadable_bases.is_empty()
+    }
+
     /// The points, by start.
     pub fn points(&self) -> &[RecoveryPoint] {
         &self.points

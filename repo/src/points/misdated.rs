@@ -8,11 +8,13 @@ use crate::repository::Repository;
 use crate::repository::objects::concurrently;
 use coffer_stdx::Result;
 use futures::FutureExt;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const AHEAD: &str = "ahead";
 const BEHIND: &str = "behind";
+/// Cancels the markers of one correction. Deleting those would not last: a listing or a copy would write them again.
+const DISMISSED: &str = "dismissed";
 
 /// What a cluster knows about a clock that it has seen corrected.
 #[derive(Debug, Clone)]
@@ -42,11 +44,13 @@ impl Correction {
     /// Markers for the cluster's `points` that the wrong clock dated, and that have none yet.
     pub(super) fn markers(&self, points: &RecoveryPoints) -> Markers {
         let mark = match self.clock {
-            WrongClock::Ahead(_) => Mark { ahead: Some(self.corrected_ms), behind: None },
-            WrongClock::Behind(..) => Mark { ahead: None, behind: Some(self.corrected_ms) },
+            WrongClock::Ahead(_) => Mark { ahead: Some(self.corrected_ms), ..Mark::default() },
+            WrongClock::Behind(..) => Mark { behind: Some(self.corrected_ms), ..Mark::default() },
         };
         let found = points.of_cluster(&self.cluster_id).flat_map(|one| unmarked(one, &self.clock, self.corrected_ms));
-        Markers(found.map(|one| (one, mark)).collect())
+        Markers(
+            found.filter(|one| points.dismissed.get(one) != Some(&self.corrected_ms)).map(|one| (one, mark)).collect(),
+        )
     }
 }
 
@@ -56,7 +60,7 @@ impl Repository {
         let mut paths = Vec::new();
         for (one, mark) in &markers.0 {
             let suffix = if let Stored::Snapshot(id) = one { format!(".{}", id.timestamp()) } else { String::new() };
-            for (side, corrected_ms) in [(AHEAD, mark.ahead), (BEHIND, mark.behind)] {
+            for (side, corrected_ms) in [(AHEAD, mark.ahead), (BEHIND, mark.behind), (DISMISSED, mark.dismissed)] {
                 paths.extend(corrected_ms.map(|ms| format!("{}/{side}.{ms}{suffix}", self.marker_folder(one))));
             }
         }
@@ -64,11 +68,40 @@ impl Repository {
         concurrently(paths, write).await.map(drop)
     }
 
+    /// Cancels all markers, or those of the snapshots with `label` and of their segments. Returns how many.
+    pub async fn dismiss_markers(&self, label: Option<&str>) -> Result<u64> {
+        let (folder, segments) = (self.layout.misdated(), self.segments().await?.readable);
+        let own = segments.iter().filter(|one| Some(one.head.snapshot.label()) == label);
+        let own = BTreeSet::from_iter(own.map(|one| one.head.id));
+        let (stored, mut by_correction) = (self.list_small(&folder).await?, BTreeMap::<u64, Markers>::new());
+        let all = BTreeSet::from_iter(stored.iter().filter_map(|marker| parse(marker.path.strip_prefix(&folder)?)));
+        for (one, _, ms) in &all {
+            let is_named = label.is_none_or(|label| match one {
+                Stored::Snapshot(id) => id.label() == label,
+                Stored::Segment(id) => own.contains(id),
+            });
+            if is_named && !all.contains(&(one.clone(), DISMISSED, *ms)) {
+                by_correction
+                    .entry(*ms)
+                    .or_default()
+                    .0
+                    .insert(one.clone(), Mark { dismissed: Some(*ms), ..Mark::default() });
+            }
+        }
+        for markers in by_correction.values() {
+            self.store_markers(markers).await?;
+        }
+        Ok(by_correction.values().map(|markers| markers.0.len() as u64).sum())
+    }
+
     pub(super) async fn marks(&self) -> Result<Marks> {
         let (folder, mut marks) = (self.layout.misdated(), Marks::new());
         let markers = self.list_small(&folder).await?;
-        for (one, side, ms) in markers.iter().filter_map(|marker| parse(marker.path.strip_prefix(&folder)?)) {
+        let all = BTreeSet::from_iter(markers.iter().filter_map(|marker| parse(marker.path.strip_prefix(&folder)?)));
+        for (one, side, ms) in all.iter().cloned() {
             match side {
+                DISMISSED => marks.entry(one).or_default().dismissed = Some(ms),
+                _ if all.contains(&(one.clone(), DISMISSED, ms)) => {}
                 AHEAD => marks.entry(one).or_default().ahead = Some(ms),
                 BEHIND => marks.entry(one).or_default().behind = Some(ms),
                 _ => {}

@@ -139,6 +139,8 @@ pub(super) struct Mark {
     pub(super) ahead: Option<u64>,
     /// The clock was behind, so earlier times are wrong.
     pub(super) behind: Option<u64>,
+    /// The latest correction whose marker an operator has dismissed.
+    pub(super) dismissed: Option<u64>,
 }
 
 impl Mark {

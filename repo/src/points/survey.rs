@@ -174,9 +174,7 @@ impl Repository {
         }
         let end_ms = self.end_of_records(&mut one, records).await?;
         one.times.push(end_ms);
-        let is_pruned = one.unreadable.is_some()
-            && !one.is_open
-            && (self.is_expired(id).await? || self.entries_in(&self.layout.segment(id), false).await?.is_empty());
+        let is_pruned = one.unreadable.is_some() && !one.is_open && self.was_pruned(id, one.segment.marked_end).await?;
         Ok((!is_pruned).then_some(one))
     }
 

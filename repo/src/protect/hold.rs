@@ -97,6 +97,14 @@ impl Repository {
         Ok(snapshots.iter().map(check).collect())
     }
 
+    /// The held snapshots, and those of `snapshots` that may have a renamed or unreadable hold.
+    pub async fn possibly_held(&self, snapshots: &[SnapshotId]) -> Result<BTreeSet<SnapshotId>> {
+        let (holds, strays) = (self.holds().await?, self.check_no_stray_holds(&Vec::from_iter(snapshots)).await?);
+        self.check_there().await?;
+        let held = snapshots.iter().zip(strays).filter(|(_, stray)| stray.is_err());
+        Ok(held.map(|(id, _)| id.clone()).chain(holds).collect())
+    }
+
     fn hold_of(&self, entry: &Entry) -> Option<SnapshotId> {
         self.layout.parse_hold(entry.path()).filter(|_| matches!(entry, Entry::Object(_)))
     }

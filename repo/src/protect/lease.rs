@@ -116,7 +116,19 @@ impl Repository {
 
     /// Releases a lease. Idempotent.
     pub async fn release_lease(&self, name: &str) -> Result<()> {
-        self.delete_all(vec![self.layout.lease(name)]).await
+        self.delete(self.layout.lease(name), false).await?;
+        // In an empty mount point the deletion succeeds, and the lease comes back with the mount.
+        if self.may_be_mount_point() { self.check_there().await } else { Ok(()) }
+    }
+
+    /// The snapshots and prefixes in a copy's lease, if that exists.
+    pub(crate) async fn copy_lease(&self, name: &str) -> Result<Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>> {
+        let path = self.layout.lease(name);
+        let Some(bytes) = if_present(self.read_small(&path, MAX_LEASE_BYTES).await)? else {
+            return self.check_there().await.map(|()| None);
+        };
+        let stored: StoredLease<Lease> = parse_json(&bytes, &path, FORMAT_VERSION)?;
+        Ok(Some((stored.lease.reads, stored.copies)))
     }
 
     /// Whether a job has left its lease behind, so that a prune has something to delete.
@@ -196,7 +208,7 @@ impl Repository {
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             found => found?.modified_ms,
         };
-        self.release_lease(&name).await?;
+        self.delete(self.layout.lease(&name), false).await?;
         Ok(now_ms)
     }
 }

@@ -5,5 +5,7 @@ pub(crate) mod hold;
 pub(crate) mod intent;
 pub(crate) mod keys;
 pub(crate) mod lease;
+pub(crate) mod lock_policy;
 mod lock_properties;
 pub(crate) mod object_lock;
+mod unconfirmed;

@@ -66,7 +66,7 @@ pub async fn probe_object_lock(store: &dyn Store, name: &str) -> Result<()> {
 impl Repository {
     /// Makes this handle lock the snapshots that it commits.
     pub fn with_object_lock(mut self, object_lock: Option<ObjectLock>) -> Repository {
-        self.object_lock = object_lock;
+        (self.object_lock, self.lock_refusal) = (object_lock, None);
         self.purges |= object_lock.is_some();
         self
     }
@@ -76,13 +76,13 @@ impl Repository {
         self.object_lock
     }
 
-    /// If this handle locks snapshots, writes `__probe_locks` to tell clusters that cannot see locks. Idempotent.
+    /// If this handle locks snapshots, writes `__probe_locks` with its settings, unless that exists.
     pub async fn record_object_lock(&self) -> Result<()> {
         let path = self.layout.lock_probe();
         if self.object_lock.is_none() || self.exists(&path).await? {
             return Ok(());
         }
-        self.put_small(&path, b"This repository uses S3 Object Lock. Do not delete this object.\n".to_vec()).await
+        self.store_lock_policy(self.object_lock).await
     }
 
     /// Returns a handle that respects locks, and deletes object versions if the repository has ever been locked.
@@ -112,7 +112,7 @@ impl Repository {
     }
 
     /// Reads the lock support at `path`; `None` if the object does not exist.
-    async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
+    pub(super) async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
         match if_present(self.store.lock_support(path).await) {
             // An older broker cannot report lock support. If the repository uses Object Lock but shows no lock, assume
             // that locks are hidden.
@@ -212,6 +212,10 @@ impl Repository {
 
     /// Locks everything that a snapshot needs but its info, which need not exist yet. Returns the retention for the info.
     pub(crate) async fn lock_contents(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<Option<Retention>> {
+        self.unless_adopted(self.try_lock_contents(info, packs).await)
+    }
+
+    async fn try_lock_contents(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<Option<Retention>> {
         let Some(retention) = self.retention_from_now().await? else { return Ok(None) };
         let lock = |path: String| self.lock_strictly(path, retention).boxed();
         match self.store_info().await {
@@ -236,7 +240,7 @@ impl Repository {
     pub(crate) async fn lock_info(&self, id: &SnapshotId, retention: Retention) -> Result<()> {
         for object in self.objects_of(id).await? {
             if object.kind == ObjectKind::Info {
-                self.lock_strictly(self.layout.path_of(id, &object), retention).await?;
+                self.unless_adopted(self.lock_strictly(self.layout.path_of(id, &object), retention).await)?;
             }
         }
         Ok(())
@@ -245,12 +249,18 @@ impl Repository {
     /// The lock of the newest snapshot that got one, even if it has ended. Its period is measured from the write of the
     /// info, so it is too long if the lock was renewed. `Denied` if these credentials cannot see the repository's locks.
     pub async fn newest_lock(&self) -> Result<Option<ObjectLock>> {
+        Ok(self.recent_locks(&|_| true).await?.pop())
+    }
+
+    /// Like [`Repository::newest_lock`], and goes on to older snapshots until a lock `suffices`.
+    pub(super) async fn recent_locks(&self, suffices: &(dyn Fn(ObjectLock) -> bool + Sync)) -> Result<Vec<ObjectLock>> {
+        let mut found = Vec::new();
         if self.lock_state(&self.layout.repo_info()).await?.retention.is_none() {
             let probe = self.layout.lock_probe();
             if self.lock_support_of(&probe).await? == Some(LockSupport::Hidden) {
                 return Err(Error::denied("it uses S3 Object Lock, and these credentials lack s3:GetObjectRetention"));
             }
-            return Ok(None);
+            return Ok(found);
         }
         let mut infos = self.all_infos().await?;
         infos.sort_by(|(a, _), (b, _)| b.timestamp().cmp(a.timestamp()));
@@ -259,19 +269,14 @@ impl Repository {
             let path = self.layout.path_of(&id, &info);
             if let Some(Retention { mode, until_ms }) = self.lock_state(&path).await?.retention {
                 let period_ms = until_ms.saturating_sub(self.store.stat(&path).await?.modified_ms);
-                return Ok(Some(ObjectLock { mode, period_ms }));
+                let lock = ObjectLock { mode, period_ms };
+                found.push(lock);
+                if suffices(lock) {
+                    break;
+                }
             }
         }
-        Ok(None)
-    }
-
-    /// Whether this handle locks nothing, although a snapshot of the repository is still locked.
-    pub async fn lacks_lock_settings(&self) -> Result<bool> {
-        Ok(self.object_lock.is_none()
-            && self
-                .locked_until(&self.layout.repo_info())
-                .await?
-                .is_some_and(|until_ms| until_ms > coffer_stdx::time::now_ms()))
+        Ok(found)
     }
 
     /// Whether the info at `path` was never locked, or only by a default retention that ends before the meta's lock.
@@ -289,8 +294,11 @@ impl Repository {
     /// Locks an archive record after its packs, if this handle has a retention period. Idempotent.
     pub(crate) async fn lock_record(&self, path: &str, packs: Vec<PackId>) -> Result<()> {
         let Some(retention) = self.retention_from_now().await? else { return Ok(()) };
-        concurrently(packs, |pack| self.lock_strictly(self.layout.pack(&pack), retention).boxed()).await?;
-        self.lock_strictly(path.to_owned(), retention).await
+        let locking = async {
+            concurrently(packs, |pack| self.lock_strictly(self.layout.pack(&pack), retention).boxed()).await?;
+            self.lock_strictly(path.to_owned(), retention).await
+        };
+        self.unless_adopted(locking.await)
     }
 
     async fn retention_from_now(&self) -> Result<Option<Retention>> {

@@ -22,7 +22,11 @@ pub(crate) const UNLOCKED: &str = "it could not be locked when it was copied her
 pub(crate) const LEFT_UNLOCKED: &str =
     "its backup was cancelled, and the storage refuses to lock it; allow locking, or drop it";
 
+/// How the names of the markers of `protect::unconfirmed` begin.
+pub(crate) const UNCONFIRMED_PREFIX: &str = "unconfirmed.";
 const MAX_RECORD_BYTES: u64 = 64 << 20;
+/// Per snapshot. The newest stay.
+const MAX_DRILLED_RANGES: usize = 64;
 const MAX_RECORDED_PACKS: usize = 100_000;
 /// Maximum read attempts when a concurrent writer replaces the records.
 const READ_ATTEMPTS: u32 = 8;
@@ -90,15 +94,47 @@ impl SnapshotHealth {
     }
 }
 
+/// The partitions of a snapshot that passed drills have read: the first and last id of each range, and the time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Drilled(Vec<(u64, u64, u64)>);
+
+impl Drilled {
+    /// `all` are the ids of the snapshot's partitions.
+    pub(crate) fn of(all: &BTreeSet<u64>, read: &BTreeSet<u64>, since_ms: u64) -> Drilled {
+        let all = Vec::from_iter(all.iter().copied());
+        let runs = all.split(|id| !read.contains(id));
+        Drilled(runs.filter_map(|run| Some((*run.first()?, *run.last()?, since_ms))).collect())
+    }
+
+    pub(crate) fn read_ms(&self, partition: u64) -> Option<u64> {
+        self.0.iter().filter(|(first, last, _)| (*first..=*last).contains(&partition)).map(|(.., ms)| *ms).max()
+    }
+
+    pub(crate) fn merge(&mut self, other: Drilled) {
+        self.0.extend(other.0);
+        self.0.sort_unstable_by_key(|(first, last, ms)| std::cmp::Reverse((*ms, *first, *last)));
+        self.0.dedup();
+        self.0.truncate(MAX_DRILLED_RANGES);
+    }
+}
+
 /// The verification results of a repository, merged from all its stored health records.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) packs: BTreeMap<PackId, PackDamage>,
     pub(crate) snapshots: BTreeMap<SnapshotId, SnapshotHealth>,
+    /// Stored only for the entries of `snapshots`.
+    pub(crate) drilled: BTreeMap<SnapshotId, Drilled>,
     /// The records that the next write replaces.
     sources: BTreeSet<Checksum>,
     /// The corrupt records. They are not deleted, because they show that earlier findings may have been lost.
     pub(crate) corrupt: BTreeSet<Checksum>,
+    /// The path and time of each marker of an unconfirmed copy.
+    pub(crate) unconfirmed: BTreeMap<String, u64>,
+    /// The markers that the next write deletes.
+    pub(crate) settled: Vec<String>,
+    /// The damage that markers led to. It is not stored, because a running copy may be about to end it.
+    pub(crate) derived: BTreeMap<SnapshotId, &'static str>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -116,6 +152,8 @@ struct SnapshotEntry {
     snapshot: SnapshotId,
     #[serde(flatten)]
     health: SnapshotHealth,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    drilled: Option<Drilled>,
 }
 
 impl Health {
@@ -134,6 +172,9 @@ impl Health {
         for record in current.filter_map(|(_, record)| record) {
             health.packs.extend(record.packs.into_iter().map(|damage| (damage.pack, damage)));
             for entry in record.snapshots {
+                if let Some(drilled) = entry.drilled {
+                    health.drilled.entry(entry.snapshot.clone()).or_default().merge(drilled);
+                }
                 health.snapshots.entry(entry.snapshot).or_default().merge(entry.health);
             }
         }
@@ -151,7 +192,7 @@ impl Repository {
 
     /// Records that a snapshot's meta or manifest cannot be read, until a verification of the snapshot finds otherwise.
     pub async fn record_metadata_damage(&self, id: &SnapshotId, problem: &str) -> Result<()> {
-        let mut health = self.health().await?;
+        let mut health = self.recorded_health().await?;
         let known = &mut health.snapshots.entry(id.clone()).or_default().metadata_damage;
         if known.replace(problem.to_owned()).is_some() { Ok(()) } else { self.write_health(&mut health).await }
     }
@@ -161,7 +202,7 @@ impl Repository {
         Some("a job could not read all of it; run REPAIR SNAPSHOT".to_owned())
     }
 
-    pub(crate) async fn health(&self) -> Result<Health> {
+    pub(crate) async fn recorded_health(&self) -> Result<Health> {
         for _ in 0..READ_ATTEMPTS {
             if let Some(mut health) = if_present(self.read_health().await)? {
                 for &pack in self.suspect_packs.iter().filter(|pack| !pack.is_archived()) {
@@ -175,8 +216,11 @@ impl Repository {
     }
 
     async fn read_health(&self) -> Result<Health> {
-        let mut records = BTreeMap::new();
+        let (mut records, mut unconfirmed) = (BTreeMap::new(), BTreeMap::new());
         for object in self.list_small(&self.layout.health_records()).await? {
+            if object.path.contains(UNCONFIRMED_PREFIX) {
+                unconfirmed.insert(object.path.clone(), object.modified_ms);
+            }
             let name = object.path.rsplit('/').next().and_then(|name| name.parse::<Checksum>().ok());
             let Some(name) = name.filter(|_| object.bytes <= MAX_RECORD_BYTES) else { continue };
             match self.read_health_record(&object.path, name).await {
@@ -189,7 +233,7 @@ impl Repository {
                 }
             }
         }
-        Ok(Health::of(records))
+        Ok(Health { unconfirmed, ..Health::of(records) })
     }
 
     async fn read_health_record(&self, path: &str, name: Checksum) -> Result<Record> {
@@ -201,13 +245,24 @@ impl Repository {
     }
 
     pub(crate) async fn write_health(&self, health: &mut Health) -> Result<()> {
-        let snapshots = health.snapshots.clone().into_iter();
+        self.delete_all(std::mem::take(&mut health.settled)).await?;
+        let mut snapshots = health.snapshots.clone();
+        for (id, known) in &mut snapshots {
+            known.metadata_damage.take_if(|text| health.derived.get(id) == Some(&text.as_str()));
+        }
+        let snapshots = snapshots.into_iter();
         let record = Record {
             format: FORMAT_VERSION,
             nonce: PackPrefix::random(),
             replaces: health.sources.clone(),
             packs: health.packs.values().take(MAX_RECORDED_PACKS).cloned().collect(),
-            snapshots: snapshots.map(|(snapshot, health)| SnapshotEntry { snapshot, health }).collect(),
+            snapshots: snapshots
+                .map(|(snapshot, own)| SnapshotEntry {
+                    drilled: health.drilled.get(&snapshot).cloned(),
+                    snapshot,
+                    health: own,
+                })
+                .collect(),
         };
         let bytes = to_json_within(&record, MAX_RECORD_BYTES, "the verification results")?;
         let name = Checksum::of(&bytes);
@@ -231,7 +286,7 @@ mod tests {
             nonce: PackPrefix::random(),
             replaces: replaces.iter().copied().collect(),
             packs: Vec::new(),
-            snapshots: vec![SnapshotEntry { snapshot, health }],
+            snapshots: vec![SnapshotEntry { drilled: None, snapshot, health }],
         })
     }
 

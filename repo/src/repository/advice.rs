@@ -9,6 +9,7 @@ pub trait PruneAdvice: std::fmt::Debug + Send + Sync {
     /// It asks before it lists the snapshots.
     fn promised_ms(&self, head: &SegmentHead) -> Option<u64>;
 
-    /// Whether only an attachment keeps the snapshot. It then keeps later changes only as long as a held one does.
+    /// Whether the snapshot stays only because it is attached, or is the last verified one. It then keeps
+    /// later changes only as long as a held one does.
     fn is_lingering(&self, snapshot: &SnapshotId) -> bool;
 }

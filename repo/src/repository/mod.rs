@@ -69,6 +69,8 @@ pub struct Repository {
     pub(crate) lists_by_folder: bool,
     pub(crate) summary_cache: Option<SummaryCache>,
     pub(crate) object_lock: Option<ObjectLock>,
+    /// `Some` if `object_lock` was adopted; see [`Repository::lock_refusal`].
+    pub(crate) lock_refusal: Option<Arc<std::sync::OnceLock<String>>>,
     /// Whether deletes remove object versions and respect locks; see `protect::object_lock`.
     pub(crate) purges: bool,
     /// Whether the bucket supports locks and these credentials can see them; see `protect::object_lock`.
@@ -194,6 +196,7 @@ impl Repository {
             lists_by_folder: false,
             summary_cache: None,
             object_lock: None,
+            lock_refusal: None,
             purges: false,
             lock_support: LockSupport::Absent,
             suspect_packs: Arc::default(),

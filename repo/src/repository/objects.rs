@@ -159,8 +159,16 @@ impl Repository {
         if !self.purges {
             return self.store.delete(&path, recursive).await.context(doing);
         }
+        let purged = self.store.purge(&path, recursive).await;
+        // A writer that adopted its lock may lack the permissions for versions. Drops and prunes still need them.
+        if self.lock_refusal.is_some()
+            && self.lock_support == coffer_store::lock::LockSupport::Absent
+            && purged.as_ref().is_err_and(|error| matches!(error.kind(), ErrorKind::Denied | ErrorKind::NotSupported))
+        {
+            return self.store.delete(&path, recursive).await.context(doing);
+        }
         // A recursive delete may leave locked versions: callers check visible objects for locks, so these are hidden.
-        if self.store.purge(&path, recursive).await.context(doing)? == 0 || recursive {
+        if purged.context(doing)? == 0 || recursive {
             return Ok(());
         }
         let object = self.layout.parse_snapshot_object(&path).map(|(_, object)| object);

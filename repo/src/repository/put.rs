@@ -79,6 +79,17 @@ impl Repository {
         self.checked_write(path, write, Some(bytes), failure).await
     }
 
+    /// Fails if the file system was unmounted during a write.
+    async fn check_landed(&self, path: &str) -> Result<()> {
+        self.check_there().await?;
+        // It may be mounted again. A commit lists a snapshot's objects, but nothing looks for the archive's or the log's.
+        let is_final = [self.layout.archive(), self.layout.log()].iter().any(|folder| path.starts_with(folder));
+        if is_final && !self.exists(path).await? {
+            return Err(Error::unavailable("the object is gone after it was written; was the storage unmounted?"));
+        }
+        Ok(())
+    }
+
     /// Runs `write`, which returns the number of bytes stored.
     async fn checked_write(
         &self,
@@ -103,6 +114,9 @@ impl Repository {
             Some(cause) => return Err(cause).context(|| format!("read the bytes for '{path}'")),
             None => put.map_err(as_storage_error).context(|| format!("write '{path}'"))?,
         };
+        if self.raw.may_be_mount_point() {
+            self.check_landed(path).await.context(|| format!("write '{path}'"))?;
+        }
         match expected_bytes.filter(|bytes| *bytes != stored) {
             // Return a transient error: the source bytes are intact, so another attempt may succeed.
             Some(bytes) => Err(Error::unavailable(format!(

@@ -2,8 +2,9 @@
 //! with those of the snapshots.
 
 use super::check::{Examiner, PackContents};
+use super::metadata::Source;
 use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
-use crate::archive::segment::{Damage, Segment, unless_outage};
+use crate::archive::segment::{Damage, Segment, Segments, unless_outage};
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::pack::BlobEntry;
 use crate::repository::Repository;
@@ -41,7 +42,7 @@ impl Repository {
     }
 
     /// Rechecks the `doubtful` segments and the `suspects`, and adds what is damaged to `report`. Returns whether the
-    /// repository refused to store a result.
+    /// repository refused to store a result, and the databases whose archives are damaged.
     pub(super) async fn conclude_archive(
         &self,
         doubtful: &BTreeSet<PackPrefix>,
@@ -49,7 +50,8 @@ impl Repository {
         examiner: &dyn Examiner,
         may_write: bool,
         report: &mut Report,
-    ) -> Result<bool> {
+    ) -> Result<(bool, BTreeSet<Source>)> {
+        let mut damaged = BTreeSet::new();
         let (segments, mut findings, mut was_refused) = (self.segments().await?, Vec::new(), false);
         for segment in &segments.readable {
             let id = segment.head.id;
@@ -61,10 +63,13 @@ impl Repository {
             }
             packs.extend(known.iter().flat_map(|known| &known.packs));
             let (damage, found) = self.examine_segment(segment, packs, examiner).await?;
-            if self.was_pruned(id).await? {
+            if self.was_pruned(id, segment.marked_end).await?
+                && self.open_segments.iter().all(|(head, _)| head.id != id)
+            {
                 continue;
             }
             report.damaged_snapshots += u64::from(damage.is_some());
+            damaged.extend(damage.as_ref().map(|_| (segment.head.cluster_id.clone(), segment.head.database_id)));
             findings.extend(found);
             if may_write
                 && damage != known
@@ -75,7 +80,7 @@ impl Repository {
             }
         }
         for id in &segments.unreadable {
-            if !self.was_pruned(*id).await? {
+            if !self.was_pruned(*id, None).await? {
                 report.damaged_snapshots += 1;
                 let problem =
                     "no record of this part of the archive is readable; put it back, or delete the folder".to_owned();
@@ -86,19 +91,35 @@ impl Repository {
                 }));
             }
         }
-        if may_write && segments.has_cuts {
-            self.advance_cuts().await?;
+        if may_write {
+            self.advance_ends(self.loose_ends(&segments)).await?;
         }
+        report.warnings.extend(self.describe_holes(&segments));
         report.damaged_objects += findings.len() as u64;
         report.findings.extend(findings);
         report.findings.truncate(MAX_FINDINGS);
-        Ok(was_refused)
+        Ok((was_refused, damaged))
     }
 
-    async fn was_pruned(&self, id: PackPrefix) -> Result<bool> {
-        let is_gone = self.is_expired(id).await? || self.entries_in(&self.layout.segment(id), false).await?.is_empty();
-        self.check_there().await?;
-        Ok(is_gone && self.open_segments.iter().all(|(head, _)| head.id != id))
+    /// A warning if segments are absent from the middle of an archive, within its retention. Nothing shows whether they
+    /// were removed by hand, went with a dropped snapshot or were never copied here.
+    fn describe_holes(&self, segments: &Segments) -> Option<String> {
+        let (ids, mut seen) = (segments.ids(), BTreeSet::new());
+        let mut holes = segments.readable.iter().filter_map(|Segment { head, previous, .. }| {
+            let is_first = seen.insert((head.source(), &head.schedule_id));
+            let link = previous.filter(|link| !is_first && !ids.contains(&link.segment))?;
+            let keeps = |one: &Segment| one.head.start_ms.saturating_sub(head.start_ms) < one.head.retention_ms;
+            segments.series_of(head).all(keeps).then_some((head, link.segment))
+        });
+        let (next, absent) = holes.next()?;
+        Some(format!(
+            "The archive has {} gap(s) where a whole folder is absent, such as '{}' with the changes to database '{}' before \
+             snapshot {}; see SHOW ARCHIVE",
+            1 + holes.count(),
+            self.layout.segment(absent),
+            next.database,
+            next.snapshot
+        ))
     }
 
     async fn examine_segment(

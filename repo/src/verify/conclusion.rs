@@ -2,9 +2,10 @@
 
 use super::check::{Examiner, PackContents};
 use super::impact::Impact;
-use super::inventory::{Inventory, Window};
+use super::inventory::{DatabaseUse, Inventory, Window};
+use super::metadata::Source;
 use super::report::{MAX_FINDINGS, NOT_STORED, Report};
-use super::request::Selection;
+use super::request::{Selection, Verified};
 use crate::format::layout::{PackId, SnapshotId};
 use crate::read::health::{Health, LEFT_UNLOCKED, PackDamage, UNLOCKED};
 use crate::repository::Repository;
@@ -22,15 +23,6 @@ pub struct Stamp {
     pub verified: Option<Verified>,
 }
 
-/// Every byte of the snapshots committed up to `committed_ms` has been read since `since_ms`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Verified {
-    /// When the earliest of the pack reads began.
-    pub since_ms: u64,
-    /// The value of [`Inventory::newest_ms`] at `since_ms`.
-    pub committed_ms: u64,
-}
-
 /// How a verification ended.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -39,6 +31,24 @@ pub struct Conclusion {
     pub report: Report,
     /// Whether the repository refused to store some of the result.
     pub was_refused: bool,
+    /// The databases that have a readable snapshot in its scope.
+    pub databases: Vec<DatabaseRead>,
+}
+
+/// What a verification has done for one database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DatabaseRead {
+    /// The cluster that took its snapshots.
+    pub cluster_id: String,
+    /// Its id in that cluster.
+    pub database_id: u64,
+    /// Its name in one of the newest snapshots. Empty for global snapshots.
+    pub database: String,
+    /// The size of the selected packs that hold its table data. A quick verification reads only their footers.
+    pub read_bytes: u64,
+    /// Whether one of these snapshots, or the archive after them, is damaged.
+    pub is_damaged: bool,
 }
 
 impl Repository {
@@ -126,19 +136,15 @@ impl Repository {
             report.warnings.push(format!("{NOT_STORED}, so other clusters do not know it: {error}"));
             was_refused = true;
         }
-        was_refused |= Box::pin(self.conclude_archive(
-            &inventory.doubtful_segments,
-            &archived,
-            examiner,
-            stamp.is_some(),
-            &mut report,
-        ))
-        .await?;
+        let archive =
+            self.conclude_archive(&inventory.doubtful_segments, &archived, examiner, stamp.is_some(), &mut report);
+        let (is_unstored, damaged) = Box::pin(archive).await?;
+        let (was_refused, databases) = (was_refused || is_unstored, databases(inventory, &health, &damaged));
         match dropped.first() {
             Some(snapshot) if inventory.is_single_label && report.snapshots == 0 && report.damaged_objects == 0 => {
                 Err(Error::not_found(format!("snapshot {} was dropped while it was being verified", snapshot.label())))
             }
-            _ => Ok(Conclusion { report, was_refused }),
+            _ => Ok(Conclusion { report, was_refused, databases }),
         }
     }
 
@@ -183,6 +189,21 @@ impl Repository {
     }
 }
 
+fn databases(inventory: &Inventory, health: &Health, damaged_archives: &BTreeSet<Source>) -> Vec<DatabaseRead> {
+    let is_damaged = |id| health.snapshots.get(id).is_some_and(|known| known.damage().is_some());
+    let mut all = Vec::new();
+    for (source, DatabaseUse { name, snapshots, selected_bytes, .. }) in &inventory.databases {
+        all.push(DatabaseRead {
+            cluster_id: source.0.clone(),
+            database_id: source.1,
+            database: name.clone(),
+            read_bytes: *selected_bytes,
+            is_damaged: damaged_archives.contains(source) || snapshots.iter().any(is_damaged),
+        });
+    }
+    all
+}
+
 /// Updates each snapshot's health. `labels` lists all existing labels, sorted.
 fn update(
     health: &mut Health,
@@ -204,7 +225,13 @@ fn update(
         known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
         let Some(stamp) = stamp else { continue };
         known.checked_ms = stamp.checked_ms;
-        if let Some(verified) = stamp.verified.filter(|verified| *committed_ms <= verified.committed_ms) {
+        if let Some(rest_since_ms) = inventory.completed.get(id) {
+            known.verified_ms = known.verified_ms.max(rest_since_ms.unwrap_or(u64::MAX).min(stamp.checked_ms));
+        }
+        // A verified snapshot that is newer than the pass has only blobs that the pass has read, or that were read after it began.
+        if let Some(verified) =
+            stamp.verified.filter(|pass| *committed_ms <= pass.committed_ms || known.verified_ms > 0)
+        {
             known.verified_ms = known.verified_ms.max(verified.since_ms);
         }
     }

@@ -1,9 +1,10 @@
 //! The first step of a verification: checks the metadata and lists the packs to read.
 
 use super::check::PackContents;
-use super::metadata::{FileUse, Part, SnapshotHead};
+use super::metadata::{FileUse, Part, SnapshotHead, Source};
 use super::report::{Finding, MISSING};
-use super::request::{Depth, Request, Scope, Selection};
+use super::request::{Depth, Request, Scope, Selection, Verified};
+use super::unread::{Tracker, Unread};
 use crate::archive::segment::Segments;
 use crate::format::checksum::Checksum;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
@@ -46,6 +47,58 @@ pub struct Inventory {
     pub(super) suspects: BTreeSet<PackId>,
     /// Segments of the archive to recheck: a record is unreadable, or an earlier verification found damage.
     pub(super) doubtful_segments: BTreeSet<PackPrefix>,
+    /// The packs with manifest layers, each of which has a mirror.
+    pub(super) mirrored: BTreeSet<PackId>,
+    /// The snapshots that are verified once `packs` have been read, each with [`Unread::rest_since_ms`].
+    pub(super) completed: BTreeMap<SnapshotId, Option<u64>>,
+    pub(super) databases: BTreeMap<Source, DatabaseUse>,
+}
+
+/// What one database has in a verification's scope.
+#[derive(Debug, Default)]
+pub(super) struct DatabaseUse {
+    pub(super) name: String,
+    pub(super) snapshots: Vec<SnapshotId>,
+    /// The packs with its table data. Emptied once `selected_bytes` is known.
+    packs: BTreeSet<PackId>,
+    pub(super) selected_bytes: u64,
+}
+
+/// Why an inventory is taken.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    Statement,
+    /// One job of a continuous verification, with the pass that it ends.
+    Turn(Option<Verified>),
+    /// The check of one snapshot before an expiry.
+    Expiry(Surroundings<'a>),
+}
+
+impl Inventory {
+    /// Adds the unread packs of each database's newest snapshot, as far as they are due. Returns those packs.
+    fn complete(
+        &mut self,
+        newest: Vec<(&SnapshotHead, Unread)>,
+        bounds: (u64, u64),
+        stored: &Packs,
+    ) -> BTreeSet<PackId> {
+        let (listed, mut added) =
+            (BTreeSet::from_iter(self.packs.iter().map(|pack| pack.contents.id)), BTreeSet::new());
+        for (head, mut unread) in newest.into_iter().filter(|(head, _)| head.damage.is_empty()) {
+            unread.packs.retain(|pack, _| !listed.contains(pack) && !self.suspects.contains(pack));
+            if !unread.packs.is_empty() && !unread.is_due(bounds) {
+                continue;
+            }
+            self.completed.insert(head.id.clone(), unread.rest_since_ms);
+            for (id, blob) in unread.packs.into_iter().filter(|(id, _)| added.insert(*id)) {
+                let bytes = stored.get(&id).map_or(0, |stat| stat.bytes);
+                (self.selected_packs, self.selected_bytes) = (self.selected_packs + 1, self.selected_bytes + bytes);
+                self.packs
+                    .push(SelectedPack { position: bounds.1, contents: PackContents { id, bytes, blobs: vec![blob] } });
+            }
+        }
+        added
+    }
 }
 
 /// What an inventory needs to know about the rest of the repository, if the caller has read it already.
@@ -116,6 +169,8 @@ struct References<'a> {
     selection: Selection,
     window: &'a mut Window,
     packs: BTreeMap<PackId, Referenced>,
+    mirrored: BTreeSet<PackId>,
+    databases: BTreeMap<Source, DatabaseUse>,
 }
 
 impl References<'_> {
@@ -130,7 +185,22 @@ impl References<'_> {
 impl Repository {
     /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
     pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
-        let mut inventory = Box::pin(self.take_inventory(request, from, None)).await?;
+        self.whole_inventory(request, from, Purpose::Statement).await
+    }
+
+    /// Like [`Repository::inventory`], for one job of a continuous verification; `completes` is the pass that it ends. The
+    /// job's last inventory also has the unread packs of each database's newest snapshot, if they are few or the pass ends.
+    pub async fn inventory_of_turn(
+        &self,
+        request: &Request,
+        from: u64,
+        completes: Option<Verified>,
+    ) -> Result<Inventory> {
+        self.whole_inventory(request, from, Purpose::Turn(completes)).await
+    }
+
+    async fn whole_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
+        let mut inventory = Box::pin(self.take_inventory(request, from, purpose)).await?;
         for found in self.damaged_keys().await? {
             // A damaged key object may keep the passphrase from opening any snapshot, so mark all as affected.
             for id in inventory.snapshots.keys() {
@@ -167,27 +237,30 @@ impl Repository {
     }
 
     /// Like [`Repository::inventory`], without the repository's own objects.
-    pub(super) async fn take_inventory(
-        &self,
-        request: &Request,
-        from: u64,
-        known: Option<Surroundings<'_>>,
-    ) -> Result<Inventory> {
+    pub(super) async fn take_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
         let (first, last) = request.selection.bounds();
         let (mut heads, strays) = self.heads(&request.scope).await?;
         self.check_metas(&mut heads).await?;
         let mut window = Window::new(first.max(from), last);
-        let mut references = References { selection: request.selection, window: &mut window, packs: BTreeMap::new() };
-        self.references(&mut heads, &mut references).await?;
+        let known = if let Purpose::Expiry(known) = purpose { Some(known) } else { None };
+        let health = if let Some(known) = known { known.health } else { &self.health().await? };
+        SnapshotHead::sort(&mut heads);
+        let mut tracker = match purpose {
+            Purpose::Turn(completes) if request.depth == Depth::Full => Some(Tracker::new(health, completes, &heads)),
+            _ => None,
+        };
+        let (packs, mirrored, databases) = Default::default();
+        let mut references =
+            References { selection: request.selection, window: &mut window, packs, mirrored, databases };
+        self.references(&mut heads, &mut references, &mut tracker).await?;
         let mut stored = self.packs_of(&references.packs.keys().map(PackId::prefix).collect()).await?;
         let segments = if let Some(known) = known { known.segments } else { &self.segments().await? };
         let doubtful_segments =
             Box::pin(self.archive_references(segments, &heads, &request.scope, &mut references, &mut stored)).await?;
-        let referenced = references.packs;
+        let References { packs: referenced, mirrored, mut databases, .. } = references;
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
 
         let mut inventory = self.describe(&heads, strays, &request.scope).await?;
-        let health = if let Some(known) = known { known.health } else { &self.health().await? };
         inventory.doubtful_segments = doubtful_segments;
         inventory.referenced_packs = referenced.len() as u64;
         let is_short = |pack, found: &Referenced| size(pack) <= found.end.saturating_add(FOOTER_BYTES);
@@ -216,16 +289,44 @@ impl Repository {
                 inventory.packs.push(pack);
             }
         }
-        Ok(inventory)
+        let newest = tracker.filter(|_| inventory.next.is_none()).into_iter().flat_map(|tracker| tracker.newest);
+        let added =
+            inventory.complete(newest.map(|(at, unread)| (&heads[at], unread)).collect(), (first, last), &stored);
+        let is_selected = |pack: &&PackId| {
+            added.contains(pack)
+                || highest.is_some_and(|highest| (first..=highest).contains(&referenced[pack].position))
+        };
+        for database in databases.values_mut() {
+            database.selected_bytes = std::mem::take(&mut database.packs).iter().filter(is_selected).map(size).sum();
+        }
+        Ok(Inventory { mirrored, databases, ..inventory })
     }
 
     /// Adds the packs that the manifests reference. Records damaged parts in their `SnapshotHead`.
-    async fn references(&self, heads: &mut [SnapshotHead], references: &mut References<'_>) -> Result<()> {
+    async fn references(
+        &self,
+        heads: &mut [SnapshotHead],
+        references: &mut References<'_>,
+        tracker: &mut Option<Tracker<'_>>,
+    ) -> Result<()> {
+        for head in heads.iter() {
+            let Some(source) = head.source.clone() else { continue };
+            let database = references.databases.entry(source).or_default();
+            database.name.clone_from(&head.database);
+            database.snapshots.push(head.id.clone());
+        }
         let mut parts = self.parts(heads);
         while let Some((index, path, part)) = parts.try_next().await? {
             let part = part.unwrap_or_else(|problem| Part { lost: Some(problem), ..Part::default() });
             heads[index].damage.extend(part.lost.map(|problem| (path, problem)));
             part.files.iter().for_each(|file| references.add(file));
+            let packs = |has_data| {
+                part.files.iter().filter(move |file| file.partition.is_some() == has_data).map(|file| file.pack)
+            };
+            references.mirrored.extend(packs(false));
+            let database = heads[index].source.as_ref().and_then(|source| references.databases.get_mut(source));
+            database.into_iter().for_each(|database| database.packs.extend(packs(true)));
+            tracker.iter_mut().for_each(|tracker| tracker.add(index, &heads[index], &part.files));
         }
         Ok(())
     }
@@ -252,6 +353,8 @@ impl Repository {
             if contents.unreadable.is_some() || self.segment_damage(id).await?.is_some() {
                 doubtful.insert(id);
             }
+            let source = (segment.head.cluster_id.clone(), segment.head.database_id);
+            references.databases.entry(source).and_modify(|database| database.packs.extend(contents.packs.keys()));
             for (pack, (_, blobs)) in contents.packs {
                 blobs.into_iter().for_each(|blob| references.add(&FileUse { pack, blob, partition: None }));
             }

@@ -21,6 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of manifest parts held in memory at once.
 const MAX_CONCURRENT_PARTS: usize = 4;
 
+/// A cluster's id and a database's id.
+pub(super) type Source = (String, u64);
+
 /// Verification state of a snapshot that was committed, even if its `__info_` object has since been lost.
 #[derive(Debug)]
 pub(super) struct SnapshotHead {
@@ -29,6 +32,11 @@ pub(super) struct SnapshotHead {
     pub(super) info: Option<SnapshotObject>,
     /// The commit time, by the store's clock.
     pub(super) committed_ms: u64,
+    /// `None` if the `__info_` object is unreadable.
+    pub(super) source: Option<Source>,
+    pub(super) database: String,
+    /// The number of its scheduled run, or 0.
+    sequence: u64,
     pub(super) parts: Vec<String>,
     /// Pack prefixes of the jobs whose packs the snapshot uses, if `__info_` records them.
     jobs: Option<BTreeSet<PackPrefix>>,
@@ -60,11 +68,18 @@ pub(super) struct FileUse {
 pub(super) type ReadPart = (usize, String, std::result::Result<Part, String>);
 
 impl SnapshotHead {
+    /// Sorts the snapshots by database, and then by run.
+    pub(super) fn sort(heads: &mut [SnapshotHead]) {
+        heads.sort_by(|left, right| (&left.source, left.sequence).cmp(&(&right.source, right.sequence)));
+    }
+
     pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
         self.jobs.as_ref().is_none_or(|own| !own.is_disjoint(jobs))
     }
 
-    fn describe(&mut self, info: SnapshotInfo) -> Result<()> {
+    fn describe(&mut self, StoredInfo { info, origin, .. }: StoredInfo<SnapshotInfo>) -> Result<()> {
+        (self.source, self.database) = (Some((info.cluster_id, info.database_id)), info.database);
+        self.sequence = origin.schedule.map_or(0, |tag| tag.sequence);
         self.others.push(checksum_in(&info.meta.name, "the meta of a snapshot")?);
         self.parts = info.manifests.into_iter().map(|part| part.name).collect();
         if let Some(shared) = info.shared_prefixes {
@@ -104,6 +119,9 @@ impl Repository {
                 id: SnapshotId::new(&label, &object.timestamp)?,
                 info: None,
                 committed_ms: stat.modified_ms,
+                source: None,
+                database: String::new(),
+                sequence: 0,
                 parts: Vec::new(),
                 jobs: None,
                 others: guards.map(|(guard, _)| guard.clone()).collect(),
@@ -114,7 +132,7 @@ impl Repository {
                     let path = self.layout.path_of(&head.id, object);
                     match damage_of(self.read_listed_info(&head.id, object, stat).await)? {
                         Ok(stored) if !includes(scope, &stored) => continue,
-                        Ok(stored) => head.describe(stored.info)?,
+                        Ok(stored) => head.describe(stored)?,
                         Err(problem) => head.damage.push((path, problem)),
                     }
                     head.info = Some(object.clone());

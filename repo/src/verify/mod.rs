@@ -7,12 +7,13 @@
 //! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent
 //! drop is not mistaken for damage.
 //!
-//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `archive` | `inventory`, `impact`,
-//! `rebuild` | `conclusion`, `quick`, `second_copy`.
+//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `archive`, `drills`, `unread` |
+//! `inventory`, `impact`, `rebuild` | `conclusion`, `quick`, `second_copy`.
 
 mod archive;
 mod check;
 mod conclusion;
+mod drills;
 mod hasher;
 mod impact;
 mod inventory;
@@ -22,15 +23,16 @@ mod rebuild;
 mod report;
 mod request;
 mod second_copy;
+mod unread;
 
 pub use crate::read::health::PackDamage;
 pub use check::{Examiner, PackContents};
-pub use conclusion::{Conclusion, Stamp, Verified};
+pub use conclusion::{Conclusion, DatabaseRead, Stamp};
 pub use inventory::{Inventory, SelectedPack};
 pub use quick::QuickChecks;
 pub use report::{Finding, Report};
 pub(crate) use report::{MISSING, NOT_STORED};
-pub use request::{Depth, Request, Scope, Selection};
+pub use request::{Depth, Request, Scope, Selection, Verified};
 
 use crate::repository::Repository;
 use coffer_stdx::Result;

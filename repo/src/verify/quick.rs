@@ -1,7 +1,7 @@
 //! Checks single snapshots before retention deletes older ones. What concerns the whole repository is read only once.
 
-use super::inventory::Surroundings;
-use super::report::Finding;
+use super::inventory::{Purpose, Surroundings};
+use super::report::{Finding, MAX_FINDINGS};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::archive::segment::Segments;
 use crate::points::Archives;
@@ -9,6 +9,7 @@ use crate::read::health::Health;
 use crate::repository::Repository;
 use coffer_stdx::Result;
 use futures::future::BoxFuture;
+use std::sync::{Mutex, PoisonError};
 
 /// Quick verifications of several snapshots of one repository. They write nothing.
 #[non_exhaustive]
@@ -17,6 +18,7 @@ pub struct QuickChecks {
     health: Health,
     /// Damage that leaves every snapshot in doubt, such as that of a key object.
     common_damage: Option<Finding>,
+    news: Mutex<Vec<Finding>>,
 }
 
 impl Repository {
@@ -26,14 +28,14 @@ impl Repository {
             let health = self.health().await?;
             let own = self.damaged_keys().await?.into_iter().chain(self.missing_repo_info().await?);
             let common_damage = own.chain(self.corrupt_health_records(&health)).next();
-            Ok(QuickChecks { repository: self.clone(), health, common_damage })
+            Ok(QuickChecks { repository: self.clone(), health, common_damage, news: Mutex::default() })
         })
     }
 }
 
 impl QuickChecks {
     /// Reads a snapshot's metadata, the footers of its packs and its own segment from the storage. Returns one object
-    /// that is missing or damaged, if there is any. Calls `progress` for each pack.
+    /// that is missing or damaged, unless a mirror stands in for it. Calls `progress` for each pack.
     pub fn first_damage<'a>(
         &'a self,
         label: &'a str,
@@ -47,16 +49,43 @@ impl QuickChecks {
             let (mut next, mut damage) = (Some(0), self.common_damage.clone());
             while let Some(from) = next.filter(|_| damage.is_none()) {
                 let known = Surroundings { segments: &own, health: &self.health };
-                let inventory = repository.take_inventory(&request, from, Some(known)).await?;
+                let inventory = repository.take_inventory(&request, from, Purpose::Expiry(known)).await?;
                 let packs = inventory.packs.into_iter().map(|pack| pack.contents).collect();
                 let failed = repository.check_packs(packs, Depth::Quick, progress).await?;
-                let packs = inventory.suspects.iter().chain(&failed).map(|pack| repository.layout.pack(pack));
-                let paths = packs.chain(inventory.doubtful_segments.iter().map(|id| repository.layout.segment(*id)));
-                let finding =
-                    |object| Finding { object, problem: "it is missing or damaged".to_owned(), ..Finding::default() };
-                (next, damage) = (inventory.next, inventory.findings.into_iter().chain(paths.map(finding)).next());
+                let finding = |object, is_in_snapshot: bool| Finding {
+                    object,
+                    problem: "it is missing or damaged".to_owned(),
+                    snapshots: is_in_snapshot.then(|| label.to_owned()).into_iter().collect(),
+                    ..Finding::default()
+                };
+                let (mut news, mut faults) = (inventory.findings.clone(), inventory.findings);
+                for pack in inventory.suspects.iter().chain(&failed) {
+                    let is_needed = !inventory.mirrored.contains(pack);
+                    let found = finding(repository.layout.pack(pack), is_needed && !pack.is_archived());
+                    news.extend((!self.health.packs.contains_key(pack)).then(|| found.clone()));
+                    faults.extend(is_needed.then_some(found));
+                }
+                for id in &inventory.doubtful_segments {
+                    let found = finding(repository.layout.segment(*id), false);
+                    news.extend(repository.segment_damage(*id).await?.is_none().then(|| found.clone()));
+                    faults.push(found);
+                }
+                // What a concurrent DROP SNAPSHOT has deleted is no damage.
+                if let Some(id) = inventory.snapshots.keys().next().filter(|_| !news.is_empty())
+                    && repository.has_info(id).await?
+                {
+                    let mut all = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+                    all.append(&mut news);
+                    all.truncate(MAX_FINDINGS);
+                }
+                (next, damage) = (inventory.next, faults.into_iter().next());
             }
             Ok(damage)
         })
+    }
+
+    /// The damage that the checks have found so far, and that the repository does not record.
+    pub fn unrecorded(&self) -> Vec<Finding> {
+        self.news.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

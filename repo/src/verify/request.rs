@@ -91,3 +91,12 @@ impl Selection {
         }
     }
 }
+
+/// Every byte of the snapshots committed up to `committed_ms` has been read since `since_ms`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Verified {
+    /// When the earliest of the pack reads began.
+    pub since_ms: u64,
+    /// The value of [`Inventory::newest_ms`](super::Inventory::newest_ms) at `since_ms`.
+    pub committed_ms: u64,
+}

@@ -103,7 +103,7 @@ impl References {
 
 impl Repository {
     pub(crate) async fn unusable_objects(&self) -> Result<Unusable> {
-        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.health())?;
+        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.recorded_health())?;
         Ok(Unusable { deletions, health })
     }
 

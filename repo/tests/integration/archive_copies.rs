@@ -192,7 +192,6 @@ async fn a_cut_marker_of_0_3_0_does_not_hide_the_loss_of_a_record_that_a_prune_h
     repository.prune(&Remover::default(), false).await.unwrap();
     std::fs::remove_file(&last).unwrap();
     assert_damaged(&repository, &last).await;
-    assert_eq!(std::fs::read_to_string(marker).unwrap(), "cut after 2\n");
 }
 
 #[tokio::test]
@@ -253,4 +252,96 @@ async fn prune_deletes_an_old_cut_marker_whose_segment_never_arrived() {
     }
     repository.prune(&Remover::default(), false).await.unwrap();
     assert_eq!(markers.map(|(name, _)| cuts.join(name).exists()), [true, true, false]);
+}
+
+/// An archive that nobody continues, after a copy has brought it or a verification or a prune has seen it.
+async fn ended_archive(dir: &Path, witness: &str) -> Repository {
+    let (repository, _) = write(dir).await;
+    match witness {
+        "verify" => drop(repository.verify_and_record(&everything(), &()).await.unwrap()),
+        "prune" => drop(repository.prune(&Remover::default(), false).await.unwrap()),
+        _ => {
+            let (other, _) = limited(&Credential::None).await;
+            copy(&repository, &other, None).await.unwrap();
+            std::fs::remove_dir_all(records(dir)[0].ancestors().nth(2).unwrap()).unwrap();
+            assert_eq!(copy(&other, &repository, None).await.unwrap().error(), None);
+        }
+    }
+    repository
+}
+
+#[tokio::test]
+async fn the_loss_of_the_last_record_or_segment_of_an_ended_timeline_is_damage_until_it_is_put_back() {
+    for (witness, levels_up) in ["verify", "prune", "copy"].into_iter().flat_map(|one| [(one, 0), (one, 2)]) {
+        let dir = tempfile::tempdir().unwrap();
+        let repository = ended_archive(dir.path(), witness).await;
+        let (all, aside) = (records(dir.path()), dir.path().join("aside"));
+        let lost = all[2].ancestors().nth(levels_up).unwrap();
+        std::fs::rename(lost, &aside).unwrap();
+        repository.prune(&Remover::default(), false).await.unwrap();
+        assert_damaged(&repository, &all[2 - levels_up]).await;
+        std::fs::rename(&aside, lost).unwrap();
+        check(&repository).await;
+    }
+}
+
+#[tokio::test]
+async fn an_end_marker_goes_when_retention_would_not_have_kept_its_absent_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = ended_archive(dir.path(), "verify").await;
+    let folder = records(dir.path())[0].ancestors().nth(2).unwrap().to_owned();
+    let marker = folder.with_file_name("cuts").join(format!("{}_2", folder.file_name().unwrap().display()));
+    assert!(marker.exists());
+    // This is what a prune by release 0.3.0 leaves.
+    std::fs::remove_dir_all(folder).unwrap();
+    let mut previous = None;
+    for (id, after_ms) in [("1", 100), ("2", 2_000)] {
+        let mut next = head(&id.repeat(16), sample::id(), START + after_ms);
+        next.retention_ms = 1_000;
+        previous = Some(repository.append_record(Record::after(previous, next)).await.unwrap().1);
+    }
+    assert_eq!(repository.verify(&everything(), &()).await.unwrap().findings, []);
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert!(!marker.exists());
+}
+
+#[tokio::test]
+async fn a_verification_warns_of_a_segment_that_is_gone_from_the_middle_of_a_timeline() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, mut last) = write(dir.path()).await;
+    let middle = records(dir.path())[0].ancestors().nth(3).unwrap().join("1".repeat(16));
+    for (id, after_ms) in [("1", 100), ("2", 200)] {
+        let mut next = head(&id.repeat(16), sample::id(), START + after_ms);
+        next.retention_ms = 1_000;
+        last = repository.append_record(Record::after(Some(last), next)).await.unwrap().1;
+    }
+    assert!(repository.verify(&everything(), &()).await.unwrap().warnings.is_empty());
+    std::fs::remove_dir_all(middle).unwrap();
+    let warnings = repository.verify(&everything(), &()).await.unwrap().warnings;
+    assert!(warnings.concat().contains(&"1".repeat(16)), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn a_follower_brings_a_timeline_that_began_and_ended_during_an_outage() {
+    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ((source, copied), (target, _)) = (write(here.path()).await, write(there.path()).await);
+    let (archive, mut wanted) = (records(there.path())[0].ancestors().nth(3).unwrap().to_owned(), copied);
+    for (id, after_ms) in [("1", 100), ("2", 200)] {
+        let next = head(&id.repeat(16), sample::id(), START + after_ms);
+        wanted = source.append_record(Record::after(None, next)).await.unwrap().1;
+    }
+    assert!(follow(&source, &target, Some(copied), wanted).await.unwrap());
+    assert!(archive.join("1".repeat(16)).join("records/0000000000").exists());
+}
+
+#[tokio::test]
+async fn the_golden_end_marker_describes_a_lost_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((repository, last), first) = (write(dir.path()).await, records(dir.path()).remove(0));
+    let folder = first.ancestors().nth(2).unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::create_dir(folder.with_file_name("cuts")).unwrap();
+    let marker = folder.with_file_name(format!("cuts/{}_2", last.segment));
+    std::fs::write(marker, include_bytes!("../data/markers/end.json")).unwrap();
+    assert_damaged(&repository, &first).await;
 }

@@ -1,6 +1,7 @@
 //! The log of a repository: its golden batch, its bound, and damage.
 
 use crate::archive::store;
+use crate::verify::copies::copy;
 use coffer_repo::{Remover, Repository};
 use coffer_stdx::ErrorKind;
 use coffer_store::memory::MemoryStore;
@@ -62,4 +63,23 @@ async fn the_log_keeps_400_days_with_entries_however_far_apart() {
 async fn write_golden_log() {
     std::fs::create_dir(golden()).unwrap();
     append(&Repository::create(store(&golden()), "golden", 1).await.unwrap().0, 2 * DAY_MS).await;
+}
+
+#[tokio::test]
+async fn a_copy_brings_each_batch_once_and_hides_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = Repository::create(store(dir.path()), "r", 1).await.unwrap().0;
+    let target = Repository::create(Arc::new(MemoryStore::new()), "far", 1).await.unwrap().0;
+    append(&source, 5).await;
+    append(&source, DAY_MS).await;
+    let path = dir.path().join(&source.log_batches("1970-01-01").await.unwrap()[0].path);
+    let intact = std::fs::read(&path).unwrap();
+    for (bytes, is_intact) in [(b"damage".to_vec(), false), (intact, true)] {
+        std::fs::write(&path, bytes).unwrap();
+        assert_eq!(copy(&source, &target, None).await.unwrap().warnings.is_empty(), is_intact);
+        for (day, is_readable) in [("1970-01-01", is_intact), ("1970-01-02", true)] {
+            let names = target.log_batches(day).await.unwrap();
+            assert_eq!((names.len(), target.read_log::<Value>(&names[0]).await.is_ok()), (1, is_readable));
+        }
+    }
 }

@@ -86,3 +86,16 @@ async fn an_incomplete_removal_returns_an_error() {
         assert!(outcome.is_err() || repository.snapshots().await.unwrap().is_empty(), "{from}");
     }
 }
+
+#[tokio::test]
+async fn no_write_or_release_under_the_mount_point_counts_as_done() {
+    for (from, length) in (2..8).flat_map(|from| [(from, 1), (from, CALLS)]) {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, repository, _) = prepared(dir.path()).await;
+        let flickering = open_with_unmount(dir.path(), Arc::clone(&store), from..from + length, true).await;
+        let outcome = flickering.append_log("c", vec![5], |at_ms| *at_ms).await;
+        set_mounted(dir.path(), true);
+        assert!(outcome.is_err() || repository.log_days().await.unwrap().len() == 1, "{from}, {length}");
+        open_with_unmount(dir.path(), store, 2..u64::MAX, true).await.release_lease("backup-1").await.unwrap_err();
+    }
+}

@@ -20,14 +20,14 @@ pub(crate) struct Arguments {
     pub(crate) fail_overs: bool,
     /// Plant these faults in turn, or all of them, and report the seeds needed to find each. Give the seeds first.
     #[arg(long, value_name = "FAULT", num_args = 0.., hide_possible_values = true)]
-    #[arg(conflicts_with_all = ["plant", "trace", "twice", "strict", "fail_overs", "days"])]
+    #[arg(conflicts_with_all = ["plant", "trace", "twice", "recommended", "fail_overs", "days"])]
     pub(crate) prove: Option<Vec<Plant>>,
     /// Run the seeds with this fault planted.
     #[arg(long, value_name = "FAULT")]
     pub(crate) plant: Option<Plant>,
-    /// Also fail for the known faults.
-    #[arg(long)]
-    pub(crate) strict: bool,
+    /// Run only the recommended schedule for those days, without faults, and check what the manual says about it.
+    #[arg(long, requires = "days")]
+    pub(crate) recommended: bool,
     /// Write the trace of one seed to this file, or those of all seeds into this existing directory.
     #[arg(long, value_name = "PATH")]
     pub(crate) trace: Option<PathBuf>,
@@ -59,7 +59,7 @@ impl Arguments {
             (self.days > 0).then(|| format!("--days={}", self.days)),
             self.fail_overs.then(|| "--fail-overs".to_owned()),
             self.plant.map(|plant| format!("--plant={plant}")),
-            self.strict.then(|| "--strict".to_owned()),
+            self.recommended.then(|| "--recommended".to_owned()),
             self.twice.then(|| "--twice".to_owned()),
         ];
         [seed.to_string()].into_iter().chain(options.into_iter().flatten()).collect()

@@ -1,9 +1,7 @@
-//! The kinds of checks, how often a batch of seeds must make each, and the faults that Coffer is known to have.
+//! The kinds of checks, and how often a batch of seeds must make each.
 
 use crate::trace;
-use anyhow::{Result, ensure};
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What a batch of seeds must achieve for one kind of check.
 #[derive(Debug)]
@@ -61,6 +59,10 @@ checks! {
     Healthy 5 10 "an OK status has a backup without damage",
     HealthDamaged 11 0 "health reports known damage",
     HealthOverdue 22 0 "health reports an overdue backup",
+    HealthUnreadable 60 0 "health reports a table that cannot be read",
+    HealthSetAside 250 0 "health reports rows that are set aside",
+    Vanished 60 0 "a dropped database is announced",
+    ReadBack 10 0 "the packs of a verified snapshot were read",
     AllClear 5 25 "no alarm is left after the faults",
     Alarm 5 0 "an alarm has a cause",
     Weakened 10 0 "a weakened event has a cause",
@@ -96,29 +98,5 @@ impl Check {
     pub(crate) fn excuse_for(self, damage: impl Display) {
         trace::note(format_args!("the test has damaged {damage}"));
         self.excuse("the test has damaged an object that it needs");
-    }
-}
-
-/// A fault that Coffer still has. Seeds count it and go on. Whoever fixes it must delete it here, and turn its
-/// [`Known::occurred`] into a failure: a large batch fails if it never sees a listed fault.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Known(pub(crate) &'static str);
-
-/// Known faults fail the seed.
-pub(crate) static STRICT: AtomicBool = AtomicBool::new(false);
-
-impl Known {
-    pub(crate) const OVERDUE_AFTER_ALTER: Known =
-        Known("a new interval makes a schedule OVERDUE before its next run (issue 69, point 4)");
-    pub(crate) const UNREADABLE_TABLE_IS_OK: Known =
-        Known("health is OK while the backends of a table are down (issue 69, point 4)");
-
-    pub(crate) const ALL: &[Known] = &[Self::OVERDUE_AFTER_ALTER, Self::UNREADABLE_TABLE_IS_OK];
-
-    pub(crate) fn occurred(self, evidence: impl Display) -> Result<()> {
-        ensure!(!STRICT.load(Ordering::Relaxed), "known fault: {}: {evidence}", self.0);
-        trace::note(format_args!("known fault: {}: {evidence}", self.0));
-        trace::count(format!("known fault: {}", self.0));
-        Ok(())
     }
 }

@@ -2,10 +2,9 @@
 
 use crate::arguments::Arguments;
 use crate::planted::Plant;
-use crate::{checks, os, scenario, trace};
+use crate::{os, scenario, trace};
 use std::io::Write;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 /// The test and the processes' tasks run on one thread, and unoptimised futures are large.
 const STACK_BYTES: usize = 256 << 20;
@@ -13,7 +12,6 @@ const STACK_BYTES: usize = 256 << 20;
 /// Prints the counts as JSON, or else why the seed failed, and exits.
 pub(crate) fn run(root: &Path, trace_file: &Path, arguments: Arguments) -> anyhow::Result<()> {
     arguments.plant.into_iter().for_each(Plant::activate);
-    checks::STRICT.store(arguments.strict, Ordering::Relaxed);
     trace::start(trace_file, root)?;
     // Tokio would catch a task's panic, and Coffer would go on without that task.
     std::panic::set_hook(Box::new(|panic| fail(&format!("panic on {}: {panic}", os::events::running().machine))));

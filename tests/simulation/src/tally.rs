@@ -1,13 +1,11 @@
 //! Sums up the outcomes of a batch of seeds. The invariant `coverage`: the batch has checked enough, and excused little.
 
-use crate::checks::{Known, QUOTAS, Quota};
+use crate::checks::{QUOTAS, Quota};
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// Beyond its share, a check may be excused in this many whole seeds, so that a small batch does not fail by chance.
 const SPARE_SEEDS: f64 = 3.0;
-/// A batch of this size must meet every known fault.
-const SEEDS_FOR_KNOWN_FAULTS: u64 = 200;
 
 /// How often each outcome occurred in one seed.
 pub(crate) type Counts = BTreeMap<String, u64>;
@@ -45,13 +43,6 @@ impl Tally {
                 let percent = 100.0 * excused / attempted;
                 found.push(format!(
                     "coverage: {percent:.0}% of the checks that {name} were excused; the limit is {excused_percent}%"
-                ));
-            }
-        }
-        for Known(fault) in Known::ALL {
-            if seeds >= SEEDS_FOR_KNOWN_FAULTS && self.seeds_with(&format!("known fault: {fault}")) == 0 {
-                found.push(format!(
-                    "coverage: no seed met a known fault; if it is fixed, delete it in checks.rs: {fault}"
                 ));
             }
         }

@@ -29,6 +29,11 @@ pub(crate) fn repository_named(name: &str) -> &'static str {
     REPOSITORIES.into_iter().find(|repository| name.starts_with(repository)).expect("the name of a repository")
 }
 
+/// When a pack's data were last downloaded, for whatever purpose.
+pub(crate) fn last_read_ms(repository: &str, path: &str) -> Option<u64> {
+    crate::lock(&bucket::named(repository).reads).get(&(folder_of(repository) + path)).copied()
+}
+
 /// Where a repository's objects are in its bucket.
 pub(crate) fn folder_of(repository: &str) -> String {
     format!("__coffer_repository_{repository}/")

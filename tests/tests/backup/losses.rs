@@ -90,6 +90,7 @@ async fn lost_tablets_are_rebuilt_or_rolled_back_and_the_others_keep_their_rows(
     db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
     let (whole, [old, _]) = (db.run_schedule().await?, halves(&db).await?);
     db.load("t", 1).await?;
+    let all = sorted(&mut db.sql(), "SELECT * FROM t").await?;
     let ([_, new], idle) = (halves(&db).await?, sorted(&mut db.sql(), "SELECT * FROM idle").await?);
 
     // The disk loses the tablet of `p1` in both tables.
@@ -138,6 +139,9 @@ async fn lost_tablets_are_rebuilt_or_rolled_back_and_the_others_keep_their_rows(
     })
     .await?;
     assert!(db.protection().await?.get("Detail").contains("set_aside"));
+    assert_eq!(db.sql().query("RECOVER SET ASIDE ROWS").await?[0].get("NewTable"), "d.t_set_aside");
+    assert_eq!(sorted(&mut db.sql(), "SELECT * FROM t UNION ALL SELECT * FROM t_set_aside").await?, all);
+    assert!(!db.protection().await?.get("Detail").contains("SET ASIDE"));
     assert_eq!(halves(&db).await?, [old, new]);
     db.wait_for_schedule(|row| row.get("Activity") == "IDLE").await?;
     db.incremental("after").await?;
@@ -196,5 +200,33 @@ async fn an_erasure_leaves_no_deleted_row_and_is_in_the_log() -> Outcome {
         ["DROP", "before", "", "true"],
     ];
     assert!(shown.eq(expected) && log[4].get("User").contains("root"), "{log:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_tablet_is_emptied_only_if_every_repository_is_known_to_lack_it() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.moments(&["SET GLOBAL rebuild_lost_tablets = false", &create_repository(&site, "b")]).await?;
+    db.load_and_back_up("s").await?;
+    let (backend, away) = (site.cluster.node("be-1"), site.cluster.dir().join("away"));
+    std::fs::rename(&backend.data, site.cluster.dir().join("dead"))?;
+    let explain = "EXPLAIN RESTORE LOST TABLETS FROM b";
+    wait_until(|| db.sql(), explain, |row| row.get("Detail").contains("its disks have failed")).await?;
+    backend.kill();
+    std::fs::create_dir_all(&backend.data)?;
+    backend.start()?;
+    wait_until(|| db.sql(), explain, |row| row.get("Detail").contains("allow_empty")).await?;
+
+    let empty = "RESTORE LOST TABLETS FROM b PROPERTIES ('allow_empty' = 'true')";
+    db.check_refused(empty, "Repository d has them").await?;
+    db.drop_snapshot("s").await?;
+    std::fs::rename(db.root(), &away)?;
+    db.check_refused(empty, "Repository d may have them").await?;
+    std::fs::rename(&away, db.root())?;
+    assert_eq!(db.sql().query(empty).await?[0].get("Action"), "EMPTY");
+    db.sql().job_finished("SHOW RESTORE").await?;
+    db.run("INSERT INTO t (k) VALUES (1)").await?;
+    assert_eq!(db.sql().table("SELECT k FROM t").await?, [["1"]]);
     Ok(())
 }

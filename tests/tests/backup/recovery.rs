@@ -1,6 +1,6 @@
 //! Recovery from older metadata: `coffer-fe import` of an older export, and an old copy of the metadata directory.
 
-use crate::incremental_support::{COMPACTION_ROWSETS, Database, FORCE_DOWNLOAD, Site, TIMEOUT, contents};
+use crate::incremental_support::{COMPACTION_ROWSETS, Database, FORCE_DOWNLOAD, Site, TIMEOUT, contents, files};
 use anyhow::{Context, Result, ensure};
 use coffer_tests::http::{StreamLoad, end_load};
 use coffer_tests::mysql::Row;
@@ -61,6 +61,52 @@ async fn later_loads_are_set_aside_and_new_ones_stay() -> Outcome {
 
     assert_eq!(load_extra(&site, "t").await?.get("Detail"), "versions 3 to 3 are not in the table");
     assert_eq!(keys(&db).await?, [1, 2, 3]);
+    Ok(())
+}
+
+async fn warns(db: &Database<'_>) -> Result<bool> {
+    Ok(db.protection().await?.get("Detail").contains("RECOVER SET ASIDE ROWS"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_aside_rows_are_reported_until_they_are_loaded_once_or_dismissed() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(3).brokers(0)).await?;
+    let db = site.database("d").await?;
+    db.run("CREATE TABLE u (k INT, v INT) UNIQUE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 4 PROPERTIES ('replication_num' = '3')").await?;
+    db.run("INSERT INTO u VALUES (1, 1), (2, 2)").await?;
+    export(&site, "old").await?;
+    db.moments(&[
+        "INSERT INTO u VALUES (2, 20), (3, 3), (4, 4)",
+        "DELETE FROM u WHERE k = 4",
+        "ALTER TABLE u ADD COLUMN e INT DEFAULT '7'",
+        "INSERT INTO u VALUES (3, 30, 8)",
+        "INSERT INTO t (k) VALUES (1)",
+        "CREATE DATABASE later",
+        "CREATE TABLE later.t AS SELECT 5 AS k",
+    ])
+    .await?;
+    import(&site, "old").await?;
+    assert!(warns(&db).await?);
+    let damaged = files(&site.cluster.node("be-1").data.join("set_aside"));
+    for file in damaged.iter().filter(|file| file.extension().is_some_and(|kind| kind == "parquet")) {
+        // The tablets in service have hard links to these files.
+        std::fs::remove_file(file)?;
+        std::fs::write(file, "damaged")?;
+    }
+    assert_eq!(db.sql().query("DISMISS SET ASIDE ROWS FOR TABLE t").await?.len(), 1);
+    let loaded = db.sql().query("RECOVER SET ASIDE ROWS FOR DATABASE d").await?;
+    assert!(loaded.len() == 1 && loaded[0].get("Detail").contains("Deletions"), "{loaded:?}");
+    assert_eq!(db.sql().table("SELECT * FROM u_set_aside ORDER BY k").await?, [["2", "20", "7"], ["3", "30", "8"]]);
+    assert!(warns(&db).await?, "the table of the later database is left");
+    let later = db.sql().query("RECOVER SET ASIDE ROWS").await?.remove(0);
+    assert_eq!(db.sql().table(&format!("SELECT * FROM {}", later.get("NewTable"))).await?, [["5"]]);
+
+    db.run("DROP TABLE u_set_aside FORCE").await?;
+    site.cluster.crash("fe-1").await?;
+    site.cluster.until_alive().await?;
+    assert!(db.sql().query("RECOVER SET ASIDE ROWS").await?.is_empty());
+    assert!(!warns(&db).await? && report(&site, "SET_ASIDE").await?.is_empty());
+    assert_eq!(db.sql().table("SELECT * FROM u ORDER BY k").await?, [["1", "1"], ["2", "2"]]);
     Ok(())
 }
 

@@ -234,11 +234,12 @@ async fn the_snapshots_of_a_schedule_with_exclude_win_over_an_archive_that_has_e
     let (mut db, other) = (site.database("d").await?, site.peer().await?);
     db.run("CREATE TABLE scratch LIKE t").await?;
     db.start_archive("1 SECOND").await?;
+    db.run("BACKUP GLOBAL SNAPSHOT g TO d").await?;
     db.run("DROP BACKUP SCHEDULE d").await?;
     db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EXCLUDE (scratch) EVERY 1 DAY").await?;
     db.load("t", 1).await?;
     db.run_schedule().await?;
-    db.moments(&["BACKUP GLOBAL SNAPSHOT g TO d", "DROP TABLE scratch"]).await?;
+    db.run("DROP TABLE scratch").await?;
     let there = attach(&db, &other).await?;
     assert_eq!(recover(&other, RESTORE).await?, ["RESTORE d"]);
     assert_eq!(contents(there.sql()).await?, contents(db.sql()).await?);
@@ -273,4 +274,32 @@ async fn a_restore_that_falls_short_of_its_time_warns_and_exact_refuses_it() -> 
     other.cluster.sql().table(&within).await?;
     assert!(other.cluster.sql().error(&after).await?.message.contains("exactly"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_meets_damage_records_it_and_names_a_point_that_does_not_share_it() -> Outcome {
+    let site = Site::small().await?;
+    let (mut db, other) = (site.database("d").await?, site.peer().await?);
+    db.load_and_back_up("intact").await?;
+    let before = db.files("packs");
+    db.load_and_back_up("shares").await?;
+    let shared = &db.files("packs") - &before;
+    db.load_and_back_up("newest").await?;
+    db.start_archive("1 SECOND").await?;
+    db.run("PAUSE BACKUP SCHEDULE d").await?;
+    for pack in shared {
+        std::fs::write(&pack, vec![0; std::fs::read(&pack)?.len()])?;
+    }
+    let mut sql = other.cluster.sql();
+    for (create, state) in [("CREATE READ ONLY", "RESTORABLE"), ("CREATE", "DAMAGED")] {
+        sql.run("DROP REPOSITORY IF EXISTS d").await?;
+        sql.run(&db.create_repository.replacen("CREATE", create, 1)).await?;
+        sql.run("CREATE DATABASE IF NOT EXISTS d").await?;
+        sql.run("RESTORE SNAPSHOT d.newest FROM d").await?;
+        let job = sql.job_end("SHOW RESTORE FROM d").await?;
+        assert!(job.get("Status").contains("without known damage is snapshot intact"), "{job:?}");
+        assert_eq!(db.sql().query("SHOW RECOVERY POINTS ON d WHERE Snapshot = 'shares'").await?[0].get("State"), state);
+        assert_eq!(sql.query("SHOW ARCHIVE ON d").await?[0].get("State"), state);
+    }
+    db.check_restore("intact").await
 }

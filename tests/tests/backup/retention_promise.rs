@@ -7,7 +7,7 @@ use coffer_tests::{Outcome, eventually};
 const PROMISE: &str = "'continuous' = '1 SECOND', 'continuous_retention' = '7 DAY', 'keep_last' = '1'";
 
 /// Creates schedule `d` and repository `far`, and returns the first snapshot.
-async fn start(db: &mut Database<'_>, properties: &str) -> Result<String> {
+pub(crate) async fn start(db: &mut Database<'_>, properties: &str) -> Result<String> {
     db.load("t", 1).await?;
     db.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
     db.run(&format!("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ({properties})")).await?;
@@ -15,21 +15,21 @@ async fn start(db: &mut Database<'_>, properties: &str) -> Result<String> {
     Ok(db.sql().job_finished("SHOW BACKUP").await?.get("SnapshotName").to_owned())
 }
 
-async fn settle(db: &Database<'_>) -> Outcome {
+pub(crate) async fn settle(db: &Database<'_>) -> Outcome {
     db.wait_for_schedule(|row| {
         (row.get("ArchiveLag"), row.get("Activity")) == ("0", "IDLE") && ["0", "NULL"].contains(&row.get("CopyLag"))
     })
     .await
 }
 
-async fn run(db: &mut Database<'_>) -> Result<String> {
+pub(crate) async fn run(db: &mut Database<'_>) -> Result<String> {
     db.load("t", 1).await?;
     let label = db.run_schedule().await?;
     settle(db).await.map(|()| label)
 }
 
 /// "KIND label ACTION reason" for each row of a repository, with the reason up to its first colon.
-async fn explain(db: &Database<'_>, properties: &str, repository: &str) -> Result<Vec<String>> {
+pub(crate) async fn explain(db: &Database<'_>, properties: &str, repository: &str) -> Result<Vec<String>> {
     let rows =
         db.sql().query(&format!("EXPLAIN BACKUP SCHEDULE d {properties} WHERE Repository = '{repository}'")).await?;
     let lines = rows.iter().map(|row| ["Kind", "Snapshot", "Action", "Reason"].map(|column| row.get(column)).join(" "));

@@ -50,6 +50,12 @@ async fn recover_undoes_truncate_and_overwrite_unless_they_were_forced() -> Outc
     site.cluster.crash("be-1").await?;
     site.cluster.until_alive().await?;
     db.check_refused("RECOVER PARTITION p1 FROM t", "DROP PARTITION").await?;
+    let overwritten = contents(db.sql()).await?;
+    db.check_refused("RECOVER PARTITION p1 1 FROM t REPLACE", "recycle bin").await?;
+    for expected in [&before, &overwritten] {
+        db.run("RECOVER PARTITION p1 FROM t REPLACE").await?;
+        assert_eq!(&contents(db.sql()).await?, expected);
+    }
     db.moments(&["ALTER TABLE t DROP PARTITION p1 FORCE", "RECOVER PARTITION p1 FROM t"]).await?;
     assert_eq!(contents(db.sql()).await?, before);
     db.load_and_back_up("recovered").await?;

@@ -152,10 +152,7 @@ async fn locks_are_extended_and_respected(bucket: &Bucket, access: &str, key: &s
     sql.run("DROP REPOSITORY r").await?;
     refused(&mut sql, &bucket.repository("S3", &format!("{key} 'delete_if_exists' = 'true',")), "locked by S3").await?;
     sql.run(&bucket.repository(access, key)).await?;
-    let advice = "New backups get no Object Lock, but earlier ones were locked for";
-    assert!(warnings(&mut sql).await?.contains(advice));
-    let plan = sql.table("EXPLAIN RESTORE ALL DATABASES FROM r").await?;
-    assert!(plan.iter().any(|row| row[0] == "WARNING" && row.concat().contains(advice)), "{plan:?}");
+    assert!(warnings(&mut sql).await?.contains("New backups get the repository's Object Lock (30m, governance)"));
     refused(&mut sql, "DROP SNAPSHOT one ON r", "locked by S3 Object Lock until").await?;
     sql.run("PRUNE REPOSITORY r").await?;
     let hidden = bucket.versions().await?.1;
@@ -386,5 +383,36 @@ async fn the_archive_is_locked_and_so_is_its_snapshot() -> Outcome {
     let (archived, records) = (dates("/archive/"), dates("/records/"));
     assert!(records.len() >= 2 && archived.len() > records.len(), "{locks:?}");
     assert!(archived.iter().chain(&dates("/__info_")).all(|date| !date.is_empty()), "{locks:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_policy_binds_writers_without_properties_until_it_is_altered() -> Outcome {
+    let Some(bucket) = Bucket::of("the_policy_binds_writers") else { return Ok(()) };
+    let (_cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "'object_lock.retention' = '1h',")).await?;
+    back_up(&mut sql, "one").await?;
+    let attach = bucket.repository("S3", "");
+    let steps = [
+        (attach.clone(), "adopted", true, "OK"),
+        (bucket.as_plain_writer(&attach).await?, "unable", false, "WARNING"),
+        (bucket.repository("S3", "'object_lock.retention' = '10m',"), "shorter", true, "WARNING"),
+        (attach.clone(), "again", true, "OK"),
+        ("ALTER REPOSITORY r SET PROPERTIES ('object_lock.retention' = '')".to_owned(), "lifted", false, "OK"),
+        (attach, "free", false, "OK"),
+    ];
+    for (statement, label, is_locked, status) in steps {
+        if statement.starts_with("CREATE") {
+            sql.run("DROP REPOSITORY r").await?;
+        }
+        sql.run(&statement).await?;
+        back_up(&mut sql, label).await?;
+        let info = bucket.key_with(&format!("__ss_{label}/__info_")).await?;
+        let lock = bucket.curl(&format!("/{info}?retention="), &[]).await?;
+        let health = sql.query("SHOW PROC '/protection'").await?.remove(0);
+        assert_eq!((lock.contains("GOVERNANCE"), health.get("Status")), (is_locked, status), "{label}: {health:?}");
+    }
+    let weakened = sql.query("SHOW BACKUP LOG ON r WHERE Weakens = 'true'").await?;
+    assert!(weakened.len() == 1 && weakened[0].get("Detail").contains("(1h, governance) to none"), "{weakened:?}");
     Ok(())
 }

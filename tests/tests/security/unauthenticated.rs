@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 20] = [
+const SERVED_BY: [(&str, &[&str]); 21] = [
     ("Agent", &["be-1"]),
     ("Batches", &["broker-1"]),
     ("Broker", &["broker-1"]),
@@ -33,6 +33,7 @@ const SERVED_BY: [(&str, &[&str]); 20] = [
     ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
     ("RowCounts", &["be-1"]),
+    ("SetAsideRows", &["be-1"]),
     ("Tablets", &["be-1"]),
     ("Upkeep", &["be-1"]),
     ("Uploads", &["broker-1"]),

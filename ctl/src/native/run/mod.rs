@@ -47,11 +47,13 @@ pub(super) async fn run(source: &Source, vault: &Repository, options: &Options) 
         run.report.warnings.push(warning.to_owned());
     }
     run.store_all().await?;
-    // What follows deletes, so its errors must not hide the report of what was already done.
-    if let Err(error) = run.clean_up().await {
+    if let Some(why) = vault.lock_refusal() {
+        run.report.fail(format!("nothing was deleted, because new snapshots lack the vault's Object Lock: {why}. Allow locking, or add --to-property object_lock.retention=PERIOD"));
+    } else if let Err(error) = run.clean_up().await {
+        // The error must not hide the report of what was already done.
         run.report.fail(format!("the run stopped early: {error}"));
     }
-    if vault.lacks_lock_settings().await.unwrap_or(false) {
+    if vault.lock_refusal().is_none() && !options.dry_run && vault.lacks_lock_settings().await.unwrap_or(false) {
         run.report.warnings.push(
             "the vault has snapshots under Object Lock, but this run locks none; add --to-property object_lock.retention=PERIOD"
                 .to_owned(),

@@ -1,6 +1,7 @@
 //! Continuous backup: the leader writes each database's new changes to its archive once per interval.
 
 mod batch;
+pub(crate) mod ends;
 mod origins;
 mod upload;
 

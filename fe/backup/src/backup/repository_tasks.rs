@@ -7,6 +7,7 @@ use super::{snapshot, tally};
 use crate::job::action::Key;
 use crate::job::lease;
 use crate::job_context::{JobContext, with_longer_timeout};
+use crate::repository::weakening::locks;
 use coffer_fe_cluster::protection::LOCK_RETENTION;
 use coffer_fe_meta::catalog::job::{BackupJob, Sweep};
 use coffer_repo::{PackPrefix, SnapshotId};
@@ -31,7 +32,7 @@ pub(super) async fn commit(job: &JobContext, bases: &LeasedBases) -> Result<()> 
     let record = record_of(job)?;
     let writing = write_info(job, &record, bases).boxed();
     // With S3 Object Lock the commit makes two requests per pack, so only the job's timeout bounds it.
-    if uses_object_lock(job) {
+    if uses_object_lock(job) || locks::known(&job.context, record.repository).0.is_some() {
         return writing.await;
     }
     // Rewriting the manifests gets a millisecond per file, which is about 300 kB/s.
@@ -49,13 +50,18 @@ async fn write_info(job: &JobContext, record: &BackupJob, leased: &LeasedBases) 
     let bases = leased.get(job).await?.unwrap_or(&none);
     let tallied = tally::take(context, &repository, record, &bases.tallied()).boxed().await?;
     commit.tally = tallied.as_ref().map(|tallied| tallied.tally.clone());
-    let published = commit.publish(&repository, bases).await?;
+    let (published, locking) = futures::join!(
+        commit.publish(&repository, bases),
+        locks::refresh(context, record.repository, &repository, false).boxed()
+    );
+    let (published, repository) = (published?, locking?);
     // The info now protects the snapshot's objects. Locking takes long, and the lease keeps drops away until it ends.
-    if uses_object_lock(job) {
+    if repository.object_lock().is_some() {
         repository.confirm(published).await?;
     } else {
         futures::join!(repository.confirm(published), leased.lease.release(job)).0?;
     }
+    locks::record_write(context, record.repository, record.db, &repository).await?;
     context.state_of(record.repository).unindexed.fetch_add(1, Ordering::Relaxed);
     let Some(tallied) = tallied else { return Ok(()) };
     tally::announce(context, &repository, record, &tallied).boxed().await

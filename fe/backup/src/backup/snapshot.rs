@@ -4,7 +4,7 @@
 pub use crate::compat::in_snapshot::*;
 
 use crate::job::carried::is_uploaded;
-use coffer_fe_meta::catalog::database::{LOST_PARTITIONS, portable};
+use coffer_fe_meta::catalog::database::{COUNTS_AS_WHOLE, LOST_PARTITIONS, portable};
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::catalog::view::View;
@@ -124,11 +124,12 @@ pub(crate) fn origin(job: &BackupJob) -> Origin {
         .get(LOST_PARTITIONS)
         .filter(|_| job.partial)
         .map(|json| (LOST_PARTITIONS.to_owned(), json.clone()));
+    let whole = job.db_properties.get(COUNTS_AS_WHOLE).map(|value| (COUNTS_AS_WHOLE.to_owned(), value.clone()));
     Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,
         partial: job.partial,
-        database_properties: portable(&job.db_properties).into_iter().chain(lost).collect(),
+        database_properties: portable(&job.db_properties).into_iter().chain(lost).chain(whole).collect(),
         schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }

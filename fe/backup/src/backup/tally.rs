@@ -82,7 +82,8 @@ pub(crate) async fn take(
     let ledger = state.ledgers.get(&run.id).filter(|_| last.is_none());
     let (previous, finished_ms) = match last {
         Some((found, finished_ms)) => (Some(found), finished_ms),
-        None => (search(&state, open, &run.name, job).await?, 0),
+        // The end of that run is unknown, so the losses that it found age from now on.
+        None => (search(&state, open, &run.name, job).await?, u64::MAX),
     };
     let mut rows = previous.as_ref().map(|one| one.unchanged(&state, job, &one.rows())).unwrap_or_default();
     rows.extend(row_counts::count(context, uncounted(&state, job, &rows), row_counts::COUNT_TIMEOUT).await);

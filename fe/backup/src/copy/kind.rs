@@ -9,7 +9,10 @@ use crate::job::lease::{self, LEASE_TIMEOUT};
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, with_timeout};
 use crate::job_kind::JobKind;
+use crate::job_lease::RETRY_AFTER;
+use crate::log;
 use crate::repository::flush::flush;
+use crate::repository::weakening::locks;
 use async_trait::async_trait;
 use coffer_fe_cluster::repositories::{JobTask, Purpose, within};
 use coffer_fe_meta::catalog::copy::{CopyJob, CopyProgress, CopyResult, GLOBAL_DB};
@@ -26,6 +29,7 @@ use coffer_stdx::error::Context as _;
 use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,7 +44,7 @@ const MAX_DAMAGE: usize = 1_000;
 /// The state of one copy under one leader. It outlives attempts and pauses.
 pub(crate) struct Copying {
     job: CopyJob,
-    leases: Leases,
+    leases: Arc<Leases>,
     may_hold_leases: AtomicBool,
     progress: watch::Sender<CopyProgress>,
 }
@@ -59,17 +63,22 @@ impl JobKind for Copying {
         self.attempt(job).boxed().await.map(|()| Fact::Done)
     }
 
-    /// The task takes the leases, once it knows the snapshots.
-    async fn take_lease(&self, _: &JobContext) -> Result<()> {
-        Ok(())
+    /// The task takes the leases, once it knows the snapshots. A paused job has those of an earlier leader.
+    async fn take_lease(&self, job: &JobContext) -> Result<()> {
+        if is_paused(job) { self.renew_lease(job).await } else { Ok(()) }
     }
 
     /// Keeps the leases during a pause and between attempts.
     async fn renew_lease(&self, job: &JobContext) -> Result<()> {
-        if !self.may_hold_leases.load(Ordering::Relaxed) {
+        let is_paused = is_paused(job);
+        if !is_paused && !self.may_hold_leases.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (source, target) = self.open(&job.context).await?;
+        let (source, target) = open(&job.context, &self.job).await?;
+        if is_paused {
+            self.may_hold_leases.store(true, Ordering::Relaxed);
+            with_timeout(self.leases.resume(&source, &target)).await?;
+        }
         with_timeout(self.leases.renew(&source, &target)).await
     }
 
@@ -92,7 +101,7 @@ impl Copying {
                 progress: watch::Sender::new(job.progress.clone()),
                 may_hold_leases: false.into(),
                 job,
-                leases,
+                leases: Arc::new(leases),
             })
         })
     }
@@ -113,19 +122,12 @@ impl Copying {
         context.propose(Extension::EndCopy { job: self.job.id, end }).await.map(drop)
     }
 
-    /// The source and the target.
-    async fn open(&self, context: &Context) -> Result<(Repository, Repository)> {
-        let open = async |id: RepositoryId| {
-            let (record, name) = (context.repository(id)?, format!("copy/{}", self.job.id));
-            let task = JobTask { job: self.job.id, name: &name, turn: 0, first_handle: &OnceLock::new() };
-            let opened = within("the repository", context.open_for(&record, Purpose::Read(task))).await;
-            opened.context(|| format!("open repository {}", record.name))
-        };
-        Ok((open(self.job.spec.source).await?, open(self.job.spec.target).await?))
-    }
-
     async fn copy(&self, context: &Context) -> Result<Report> {
-        let (spec, (source, target)) = (&self.job.spec, self.open(context).await?);
+        let (spec, (source, target)) = (&self.job.spec, open(context, &self.job).await?);
+        let target = within("the repository", locks::refresh(context, spec.target, &target, false).boxed()).await?;
+        if spec.labels.is_none() || spec.schedule.is_some() {
+            log::write::flush(context, spec.source).await;
+        }
         let copier = Copier::new(&source, &target, spec.labels.as_deref());
         let copier = if spec.schedule.is_some() { copier.for_schedule() } else { copier };
         let flushed = if spec.labels.is_none() { Some(flush(context, spec.source, None).await) } else { None };
@@ -143,6 +145,7 @@ impl Copying {
         self.may_hold_leases.store(true, Ordering::Relaxed);
         let mover = BackendMover { route, progress: &self.progress, turn: self.job.id.0 };
         let mut report = copier.run(&mover, &self.leases).boxed().await?;
+        locks::record_write(context, spec.target, GLOBAL_DB, &target).await?;
         report.warnings.extend(warning);
         Ok(report)
     }
@@ -171,18 +174,50 @@ impl Copying {
         std::future::pending().await
     }
 
+    /// A failed release is retried until the leases expire, because they block deletions by other clusters.
     async fn release(&self, context: &Context, has_finished: bool) {
         context.shared.lease_attempts.record(self.job.id);
-        let release = async {
-            let (source, target) = self.open(context).await?;
-            self.leases.release(&source, &target, has_finished).await
-        };
-        if self.may_hold_leases.swap(false, Ordering::Relaxed)
-            && !matches!(tokio::time::timeout(LEASE_TIMEOUT, release).await, Ok(Ok(())))
+        if !self.may_hold_leases.swap(false, Ordering::Relaxed)
+            || try_release(context, &self.job, &self.leases, has_finished).await
         {
-            tracing::warn!(job = self.job.id.0, "other clusters see the leases of a copy until they expire");
+            return;
         }
+        tracing::warn!(job = self.job.id.0, "cannot release the leases of a copy; retrying");
+        let (context, job, leases) = (context.clone(), self.job.clone(), Arc::clone(&self.leases));
+        let lifetime = Duration::from_secs(context.config.repository_lease_s.get());
+        tokio::spawn(tokio::time::timeout(lifetime, async move {
+            loop {
+                tokio::time::sleep(RETRY_AFTER).await;
+                let is_over = context.meta.view(|state| state.job_summary(job.id).is_none_or(|job| !job.is_active));
+                if is_over && try_release(&context, &job, &leases, has_finished).await {
+                    return;
+                }
+            }
+        }));
     }
+}
+
+/// The source and the target.
+async fn open(context: &Context, job: &CopyJob) -> Result<(Repository, Repository)> {
+    let open = async |id: RepositoryId| {
+        let (record, name) = (context.repository(id)?, format!("copy/{}", job.id));
+        let task = JobTask { job: job.id, name: &name, turn: 0, first_handle: &OnceLock::new() };
+        let opened = within("the repository", context.open_for(&record, Purpose::Read(task))).await;
+        opened.context(|| format!("open repository {}", record.name))
+    };
+    Ok((open(job.spec.source).await?, open(job.spec.target).await?))
+}
+
+async fn try_release(context: &Context, job: &CopyJob, leases: &Leases, has_finished: bool) -> bool {
+    let release = async {
+        let (source, target) = open(context, job).await?;
+        leases.release(&source, &target, has_finished).await
+    };
+    matches!(tokio::time::timeout(LEASE_TIMEOUT, release.boxed()).await, Ok(Ok(())))
+}
+
+fn is_paused(job: &JobContext) -> bool {
+    job.context.meta.view(|state| state.job_summary(job.id).is_some_and(|job| job.pause.is_some()))
 }
 
 /// A warning if an archive in `source` still lacks changes that `asked` already had. Pure.

@@ -149,9 +149,25 @@ impl Runner<'_> {
                 self.drill.next = last.partition.id + 1;
             }
             self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);
+            if self.drill.is_done && self.drill.faults == 0 {
+                self.record_reading(&info, if is_scheduled { &batch } else { &all }).await;
+            }
             self.save().await?;
         }
         Ok(self.drill)
+    }
+
+    /// Lets the repository count the `parts` as verified. If it refuses that, the drill has still passed.
+    async fn record_reading(&self, info: &SnapshotInfo, parts: &[Part<'_>]) {
+        let Some(record) = self.context.repository(self.job.spec.repository).ok().filter(|one| !one.read_only) else {
+            return;
+        };
+        let partitions = parts.iter().map(|part| part.partition.id).collect();
+        let recording =
+            async { self.context.open(&record).await?.record_drill(info, &partitions, self.job.times.created).await };
+        if let Err(error) = within("the repository", recording.boxed()).await {
+            tracing::warn!(job = %self.job.id, %error, "cannot record what a drill has read");
+        }
     }
 
     async fn save(&self) -> Result<()> {

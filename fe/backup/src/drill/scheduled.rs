@@ -4,17 +4,19 @@ use crate::context::Context;
 use crate::schedule::properties::Options;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::drill::{DRILL_EVERY, Drill};
+use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::schedule::{Schedule, Success};
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
-use coffer_fe_meta::command::Extension;
+use coffer_fe_meta::command::{Command, Extension};
 use coffer_fe_meta::feature_version;
+use coffer_fe_meta::job_summary::JobSummary;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::RepositoryId;
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
 use std::collections::BTreeSet;
 
-/// A failed drill is repeated after this long at the latest.
+/// A failed or cancelled drill is repeated after this long at the latest.
 const RETRY_MS: u64 = 3_600_000;
 
 #[derive(Clone)]
@@ -32,19 +34,38 @@ impl Duty for ScheduledDrills {
     async fn run(self, (): (), now_ms: u64) -> Result<()> {
         let Self(context) = self;
         match context.meta.view(|state| next(state, now_ms, context.config.job_timeout_s.get())) {
-            Some((due_ms, create)) if due_ms <= now_ms => context.propose(create).await.map(drop),
+            Some((due_ms, create)) if due_ms <= now_ms => match context.meta.view(|state| make_room(state, now_ms)) {
+                Some(cancellation) => context.meta.propose(cancellation).await.map(drop),
+                None => context.propose(create).await.map(drop),
+            },
             _ => Ok(()),
         }
     }
 }
 
-/// The next drill and when it is due. Of those that are due, the database that has waited longest goes first. Pure.
-fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Extension)> {
-    if !state.has_room_for_drill(true) {
+fn active_drills(state: &State) -> impl Iterator<Item = JobSummary<'_>> {
+    state.extensions().drills.keys().filter_map(|job| state.job_summary(*job)).filter(|job| job.is_active)
+}
+
+/// If halted scheduled drills take all places, the oldest gives way to a drill of another repository. Pure.
+fn make_room(state: &State, now_ms: u64) -> Option<Command> {
+    if state.has_room_for_drill(true) || active_drills(state).any(|job| job.activity() == Activity::Running) {
         return None;
     }
-    let halted = state.extensions().drills.keys().filter_map(|job| state.job(*job)).filter(|job| job.is_active());
-    let halted: BTreeSet<RepositoryId> = halted.map(|job| job.repository()).collect();
+    let job =
+        active_drills(state).find(|job| job.schedule.is_some()).filter(|_| state.rules >= feature_version::CLAIMS)?;
+    let error =
+        Error::cancelled(format!("it was {} and gave way to another drill", job.activity().name().to_lowercase()));
+    Some(state.cancellation(job.id, (&error).into(), now_ms))
+}
+
+/// The next drill and when it is due. Of those that are due, the database that has waited longest goes first. Pure.
+fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Extension)> {
+    if !state.has_room_for_drill(true) && make_room(state, now_ms).is_none() {
+        return None;
+    }
+    let halted = active_drills(state).filter(|job| job.schedule.is_some() || job.stall.is_some());
+    let halted: BTreeSet<RepositoryId> = halted.map(|job| job.repository.0).collect();
     let mut first: Option<((u64, Option<u64>), Extension)> = None;
     for schedule in state.schedules.values().filter(|one| !one.paused && one.spec.properties.contains_key(DRILL_EVERY))
     {
@@ -55,8 +76,11 @@ fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Exte
         };
         for (repository, database, backup) in newest_backups(state, schedule).filter(|(id, ..)| !halted.contains(id)) {
             let record = state.extensions().drilled.get(&database.id).and_then(|records| records.get(&repository));
-            let wait_ms =
-                if record.is_some_and(|record| record.error.is_some()) { every_ms.min(RETRY_MS) } else { every_ms };
+            let wait_ms = if record.is_some_and(|record| record.error.is_some() || record.cancelled.is_some()) {
+                every_ms.min(RETRY_MS)
+            } else {
+                every_ms
+            };
             let last_ms = record.and_then(|record| record.scheduled_ms);
             // A drill that lies far in the future was dated by a wrong clock.
             let due_ms =

@@ -4,6 +4,7 @@ use super::{Change, Content, Options, Plan};
 use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;
 use crate::log;
+use crate::repository::weakening::locks;
 use crate::repository::{check_writable, exposure};
 use crate::restore::submit::choose;
 use crate::submit::simulate;
@@ -11,6 +12,7 @@ use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::account::{Privilege, Who};
 use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::copy::GLOBAL_DB;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
@@ -63,7 +65,9 @@ pub(crate) async fn write(
             )));
         }
         let content = capture(context, &state, open.is_encrypted())?;
-        open.write_global(new, &content).await.map(|()| open.is_encrypted())
+        let open = Box::pin(locks::refresh(context, record.id, &open, false)).await?;
+        open.write_global(new, &content).await?;
+        locks::record_write(context, record.id, GLOBAL_DB, &open).await.map(|_| open.is_encrypted())
     })
     .await?;
     log::note(context, record.id, entry).await;

@@ -274,7 +274,10 @@ impl Plan {
         let mut warnings = Vec::new();
         let (action, detail) = match (state.find_repository(&name), &access) {
             (Some(old), _) if (&old.location, &old.remote_name) == (&location, &remote_name) => {
-                warnings = weakening::against_definition(old, &saved.definition);
+                let adopted = state.extensions().locks.get(&old.id).and_then(|lock| lock.adopted);
+                let adopted =
+                    adopted.map(|(period_ms, is_compliance)| coffer_repo::ObjectLock::new(period_ms, is_compliance));
+                warnings = weakening::against_definition(old, &saved.definition, adopted);
                 ("UNCHANGED", "it is already attached, and keeps the settings that it has here".to_owned())
             }
             (Some(_), _) => ("KEEP", format!("a repository of this name exists, but not at {location}")),

@@ -2,6 +2,8 @@
 //!
 //! The state machine adds the entries of jobs and policies. This module adds those of changes that only a repository sees.
 
+pub(crate) mod dropped;
+mod gaps;
 pub mod read;
 pub(crate) mod write;
 
@@ -9,11 +11,16 @@ use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::backup_log::{Entry, outcome};
 use coffer_fe_meta::command::{Extension, LogChange};
-use coffer_fe_meta::feature_version::LOSSES;
-use coffer_proto::ids::RepositoryId;
+use coffer_fe_meta::feature_version::{CLAIMS, LOSSES};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use coffer_repo::verify::DatabaseRead;
 use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::Error;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
+use std::collections::BTreeMap;
+
+/// Maximum databases that the entry of a verification names.
+const MAX_VERIFIED_DATABASES: usize = 10_000;
 
 /// An entry that names the user of the running statement.
 pub(crate) fn by_user(kind: &str, repository: &str) -> Entry {
@@ -25,6 +32,32 @@ pub(crate) fn by_user(kind: &str, repository: &str) -> Entry {
 /// Logs what has happened. A failure is not the caller's.
 pub(crate) async fn note(context: &Context, repository: RepositoryId, entry: Entry) {
     propose(context, LogChange::End { key: String::new(), repository, entry: Some(entry) }).await;
+}
+
+/// Names the databases that a verification has read in the entry that its end will log.
+pub(crate) async fn verified(context: &Context, job: JobId, read: &[DatabaseRead]) -> Result<()> {
+    if context.meta.view(|state| state.rules) < CLAIMS {
+        return Ok(());
+    }
+    let mut databases = BTreeMap::new();
+    for one in read.iter().filter(|one| one.read_bytes > 0 || one.is_damaged).take(MAX_VERIFIED_DATABASES) {
+        let current = context.meta.view(|state| {
+            Some(
+                state
+                    .databases
+                    .get(&DbId(one.database_id))
+                    .filter(|_| state.cluster_id == one.cluster_id)?
+                    .name
+                    .clone(),
+            )
+        });
+        let result =
+            databases.entry(current.unwrap_or_else(|| one.database.clone())).or_insert_with(|| outcome::OK.to_owned());
+        if one.is_damaged {
+            outcome::DAMAGED.clone_into(result);
+        }
+    }
+    context.propose(Extension::Log(LogChange::Verified { job, databases })).await.map(drop)
 }
 
 /// Runs `work`, which deletes `snapshot` or changes its hold, and logs it unless it was refused. It is recorded first, so that a crash cannot hide it.
@@ -57,11 +90,9 @@ impl Deletion {
     }
 
     pub(crate) async fn end(self, context: &Context, open: &Repository, snapshot: &SnapshotId, error: Option<&Error>) {
-        use ErrorKind::{Conflict, Denied, Invalid, NotFound};
         let Deletion { key, repository, mut entry } = self;
-        let is_refused = error.is_some_and(|error| matches!(error.kind(), Conflict | Denied | Invalid | NotFound))
-            // The refusal may concern a pack, after the snapshot has gone.
-            && !within("the repository", open.read_info(snapshot)).await.is_err_and(|error| error.kind() == NotFound);
+        let is_refused =
+            within("the repository", async { Ok(open.was_refused(snapshot, error).await) }).await.unwrap_or(false);
         if let Some(error) = error {
             (entry.outcome, entry.detail) = (outcome::UNKNOWN.to_owned(), error.to_string());
         }

@@ -1,6 +1,6 @@
 //! Reads a repository's log, together with this cluster's entries that are not stored yet.
 
-use super::write;
+use super::{gaps, write};
 use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::backup_log::{Entry, kind, outcome};
@@ -35,10 +35,17 @@ pub async fn read(
     write::flush(context, record.id).await;
     // Taken before the listing, so that an entry which is being stored is in one of the two.
     let state = context.meta.view(State::clone);
-    let outbox = state.extensions().backup_log.outboxes.get(&record.id).cloned().unwrap_or_default();
+    let log = &state.extensions().backup_log;
+    let outbox = log.outboxes.get(&record.id).or(log.unassigned.as_ref()).cloned().unwrap_or_default();
     let mut waiting = outbox.entries.clone();
     let days = day_of(*period.start())..=day_of(*period.end());
-    for day in within("the repository", open.log_days()).await?.into_iter().filter(|day| days.contains(day)) {
+    let logged = within("the repository", open.log_days()).await?;
+    let gaps = gaps::Search { context, state: &state, record: &record, open: &open, days: &logged, period: &period }
+        .all()
+        .boxed()
+        .await?;
+    take(gaps.into_iter().map(|entry| Logged { entry, cluster_id: String::new(), is_stored: true }).collect())?;
+    for day in logged.into_iter().filter(|day| days.contains(day)) {
         let mut names = within("the repository", open.log_batches(&day)).await?;
         names.retain(|name| name.first_ms <= *period.end() && name.last_ms >= *period.start());
         names.sort_by_key(|name| name.first_ms);

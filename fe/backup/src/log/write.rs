@@ -16,6 +16,8 @@ use std::time::Duration;
 /// How long an entry waits for others to share its batch.
 const BATCH_DELAY_MS: u64 = 30_000;
 const BATCH_ENTRIES: usize = 1_000;
+/// The database names that fit into a batch beside its entries.
+const BATCH_DATABASES: usize = 20_000;
 /// A deletion that has not ended after this long was interrupted.
 const MAX_DELETION_MS: u64 = 3_600_000;
 /// How long a statement waits for the entries to be stored.
@@ -69,6 +71,7 @@ impl Duty for Batches {
 }
 
 fn interrupted(mut entry: Entry) -> Entry {
+    entry.dropped_log = None;
     (entry.outcome, entry.detail) = (outcome::UNKNOWN.to_owned(), "It was interrupted; see SHOW SNAPSHOT".to_owned());
     entry
 }
@@ -100,9 +103,21 @@ async fn store(context: &Context, repository: RepositoryId) -> Result<bool> {
     let (record, day) =
         (context.repository(repository)?, outbox.entries.values().next().map(|first| day_of(first.at_ms)));
     let of_day = outbox.entries.values().take(BATCH_ENTRIES).take_while(|entry| Some(day_of(entry.at_ms)) == day);
+    let mut names = 0;
+    let of_day = of_day.take_while(move |entry| {
+        names += entry.databases.as_ref().map_or(0, |all| all.len());
+        names <= BATCH_DATABASES
+    });
     let entries: Vec<Entry> = gap(&outbox, &record.name).into_iter().chain(of_day.cloned()).collect();
     let through = entries.last().map_or(0, |last| last.id);
-    let append = async { context.open(&record).await?.append_log(&cluster_id, entries, |entry| entry.at_ms).await };
+    let lasting = Vec::from_iter(entries.iter().filter(|entry| entry.dropped_log.is_some()).cloned());
+    let append = async {
+        let open = context.open(&record).await?;
+        for entry in &lasting {
+            open.append_lasting(&cluster_id, entry, entry.at_ms).await?;
+        }
+        open.append_log(&cluster_id, entries, |entry| entry.at_ms).await
+    };
     within("the repository", append.boxed()).await?;
     context
         .propose(Extension::Log(LogChange::Stored { repository, through, dropped: outbox.dropped }))

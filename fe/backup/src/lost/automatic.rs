@@ -69,8 +69,14 @@ async fn rebuild(context: &Context, repository: &Repository, db: DbId, name: &st
     flush(context, repository.id, Some(name)).await;
     let listing = points::list(context, repository, Some(name)).await?;
     let timeout_s = context.config.job_timeout_s.get();
-    let request =
-        Request { context, repository: repository.id, listing: &listing, accepts: Remedy::Rebuild, timeout_s };
+    let request = Request {
+        context,
+        repository: repository.id,
+        listing: &listing,
+        accepts: Remedy::Rebuild,
+        timeout_s,
+        elsewhere: Default::default(),
+    };
     let Some(job) = request.plan(db).await?.job else { return Ok(false) };
     submit::start(context, job).await.map(|()| true)
 }

@@ -1,12 +1,14 @@
 //! Lost tablets: those of which no replica is left. An ordinary restore job downloads them under new ids, and
 //! `restore::rebuild` puts their files in place. See `docs/design/replicas.md`.
 //!
-//! Modules, bottom to top: `detect`, `search` | `plan` | `submit` | `automatic`.
+//! Modules, bottom to top: `detect`, `search`, `set_aside` | `plan`, `elsewhere` | `submit` | `automatic`.
 
 pub(crate) mod automatic;
 pub(crate) mod detect;
+mod elsewhere;
 mod plan;
 mod search;
+pub(crate) mod set_aside;
 mod submit;
 #[cfg(test)]
 mod tests;
@@ -21,10 +23,11 @@ use crate::restore::submit::properties::parse_bool;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RestoreLostTablets;
-use coffer_proto::ids::DbId;
+use coffer_proto::ids::{BackendId, DbId};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use plan::Remedy;
+use std::collections::BTreeSet;
 use submit::{ALLOW_EMPTY, Request};
 
 /// RESTORE LOST TABLETS. Starts one job per database, and returns what happens to each table.
@@ -47,7 +50,14 @@ pub async fn restore(context: &Context, statement: &RestoreLostTablets) -> Resul
     if !databases.is_empty() {
         flush(context, repository.id, statement.database.as_deref()).await;
         let listing = points::list(context, &repository, None).boxed().await?;
-        let request = Request { context, repository: repository.id, listing: &listing, accepts, timeout_s };
+        let request = Request {
+            context,
+            repository: repository.id,
+            listing: &listing,
+            accepts,
+            timeout_s,
+            elsewhere: Default::default(),
+        };
         for db in databases {
             let planned = request.plan(db).boxed().await?;
             steps.extend(planned.steps);
@@ -79,16 +89,32 @@ fn awaited(context: &Context, state: &State, db: DbId) -> Vec<Step> {
                 && !tablet.replicas.iter().any(alive)
                 && lost.is_none_or(|ids| !ids.contains(&tablet.id))
         });
+        let waiting = Vec::from_iter(waiting);
+        let backends = waiting.iter().flat_map(|(_, tablet)| &tablet.replicas).copied().collect();
         Some(Step {
             database: database.name.clone(),
             table: table.name.clone(),
-            tablets: Some(waiting.count() as u64).filter(|count| *count > 0)?,
+            tablets: Some(waiting.len() as u64).filter(|count| *count > 0)?,
             action: "SKIP",
-            message: "Their backends are down and may return. They count as lost after tablet_repair_delay_factor_second, or after \
-                      ALTER SYSTEM DROPP BACKEND"
-                .to_owned(),
+            message: advice(context, state, &backends),
             ..Step::default()
         })
     };
     database.tables.values().filter_map(step).collect()
+}
+
+/// What to do about tablets whose replicas are all on these unusable backends.
+fn advice(context: &Context, state: &State, backends: &BTreeSet<BackendId>) -> String {
+    let is_running = |id: &&BackendId| context.backends.status(**id).is_some_and(|status| status.alive);
+    let cause = match backends.iter().find(is_running).and_then(|id| state.backends.get(id)) {
+        Some(backend) => format!(
+            "Backend {} is running, but its disks have failed. Mount them again, or replace them with empty ones and \
+             restart the backend; then repeat the statement",
+            backend.address()
+        ),
+        None => "Their backends are down and may return".to_owned(),
+    };
+    format!(
+        "{cause}. The tablets count as lost after tablet_repair_delay_factor_second, or after ALTER SYSTEM DROPP BACKEND"
+    )
 }

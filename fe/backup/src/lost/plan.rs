@@ -20,7 +20,7 @@ pub(super) enum Remedy {
     Rebuild,
     /// It gets the rows of an earlier time.
     RollBack,
-    /// The point is older than the tablet.
+    /// No point has the tablet.
     Empty,
 }
 
@@ -112,7 +112,7 @@ impl Group<'_> {
                 exact_time(until_ms)
             ),
             Some((None, _)) => {
-                format!("{subject} lose all their rows, because they are newer than the last backup{loads}")
+                format!("{subject} lose all their rows, because no backup has them{loads}")
             }
         }
     }

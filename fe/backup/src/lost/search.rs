@@ -11,6 +11,7 @@ use coffer_fe_meta::catalog::table::{Partition, Table, Tablet};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, TabletId};
 use coffer_repo::archive::{Link, Located};
+use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, RecoveryPoint};
 use coffer_repo::{SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::Result;
@@ -39,6 +40,13 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Stands in for a recovery point in a job that only empties tablets, and so reads nothing.
+    pub(super) fn none(now_ms: u64) -> Result<Source> {
+        let snapshot = SnapshotId::new("no_backup", &timestamp_text(now_ms))?;
+        let (manifests, at_ms, own, versions, former_ids) = Default::default();
+        Ok(Source { snapshot, manifests, at_ms, own, versions, former_ids })
+    }
+
     pub(super) fn stored_id(&self, tablet: TabletId) -> TabletId {
         self.former_ids.get(&tablet).copied().unwrap_or(tablet)
     }

@@ -1,5 +1,6 @@
 //! Plans the restore of one database's lost tablets, and starts its job.
 
+use super::elsewhere::{Elsewhere, Objections};
 use super::plan::{self, Group, Remedy};
 use super::search::{self, Lost, Source};
 use crate::context::Context;
@@ -7,6 +8,7 @@ use crate::repository::points::{Listing, READ_TIMEOUT};
 use crate::restore::submit::donors::cluster_hash;
 use crate::restore::submit::sizes::{self, Sizes};
 use coffer_fe_cluster::repositories::within_more;
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreOptions, TransferPlan};
 use coffer_fe_meta::catalog::lost_tablets::RESTORES_LOST_TABLETS;
 use coffer_fe_meta::command::{Extension, LostChange, NewRestore, Outcome};
@@ -47,6 +49,7 @@ pub(super) struct Request<'a> {
     /// The worst remedy that is accepted.
     pub(super) accepts: Remedy,
     pub(super) timeout_s: u64,
+    pub(super) elsewhere: Elsewhere,
 }
 
 /// The steps for a database, and the job that takes them.
@@ -67,7 +70,8 @@ impl Request<'_> {
                 format!("Job {} is restoring lost tablets; see SHOW RESTORE, and then repeat the statement", job.id);
             return Ok(Planned { steps: by_table(&database.name, lost.iter(), "RUNNING", &message), job: None });
         }
-        let sources = search::sources(context, self.listing, database, &lost).await?;
+        let mut sources = search::sources(context, self.listing, database, &lost).await?;
+        let objections = self.choose_empty(database, &lost, &mut sources).await?;
         for source in &sources {
             let (groups, sizes) = (plan::groups(&state, &lost, source), self.sizes(source).await?);
             let taken: Vec<&Group<'_>> =
@@ -80,9 +84,45 @@ impl Request<'_> {
         }
         let absent =
             lost.iter().filter(|(.., tablet)| sources.iter().all(|source| !source.versions.contains_key(&tablet.id)));
-        let message = "The repository has no intact backup of them from this cluster; use another repository, or RESTORE the table";
-        planned.steps.extend(by_table(&database.name, absent, "SKIP", message));
+        let message = "The repository has no intact backup of them from this cluster; use another repository, RESTORE the table, \
+                       or set \"allow_empty\" = \"true\" to give up their rows";
+        let mut skipped: BTreeMap<&str, Vec<&Lost<'_>>> = BTreeMap::new();
+        for one @ (.., tablet) in absent {
+            skipped.entry(objections.get(&tablet.id).map_or(message, String::as_str)).or_default().push(one);
+        }
+        for (message, tablets) in skipped {
+            planned.steps.extend(by_table(&database.name, tablets.into_iter(), "SKIP", message));
+        }
         Ok(planned)
+    }
+
+    /// With `allow_empty`, makes `sources` empty exactly those tablets that no repository can have.
+    async fn choose_empty(
+        &self,
+        database: &Database,
+        lost: &[Lost<'_>],
+        sources: &mut Vec<Source>,
+    ) -> Result<Objections> {
+        let mut missing = lost.to_vec();
+        missing
+            .retain(|(.., tablet)| sources.iter().all(|one| one.versions.get(&tablet.id).is_none_or(Option::is_none)));
+        if self.accepts < Remedy::Empty || missing.is_empty() {
+            return Ok(Objections::new());
+        }
+        let objections = self.elsewhere.objections(self.context, self.listing, database, &missing).await;
+        sources.iter_mut().for_each(|source| source.versions.retain(|_, version| version.is_some()));
+        sources.push(Source::none(now_ms())?);
+        for (_, partition, tablet) in missing.iter().filter(|(.., tablet)| !objections.contains_key(&tablet.id)) {
+            // A job restores all tablets of a partition at one version.
+            let fits = |source: &&mut Source| {
+                partition.tablets.iter().all(|one| source.versions.get(&one.id).is_none_or(Option::is_none))
+            };
+            if let Some(source) = sources.iter_mut().find(fits) {
+                source.versions.insert(tablet.id, None);
+            }
+        }
+        sources.retain(|source| !source.versions.is_empty());
+        Ok(objections)
     }
 
     async fn sizes(&self, source: &Source) -> Result<Sizes> {
@@ -129,7 +169,7 @@ impl Request<'_> {
             table: group.table.name.clone(),
             tablets: group.tablets.len() as u64,
             action,
-            snapshot: source.snapshot.label().to_owned(),
+            snapshot: if source.at_ms == 0 { String::new() } else { source.snapshot.label().to_owned() },
             lost: group.lost_period(source, now_ms),
             bytes: group
                 .tablets

@@ -24,6 +24,8 @@ const CHECK_DELAY: Duration = Duration::from_secs(2);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a check waits for repositories, so that one that hangs does not delay the other reports.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// A table that cannot be read is announced after this long, so that a quick restart of a backend is not.
+const OUTAGE_DELAY: Duration = Duration::from_secs(5);
 const MAX_DATABASES_PER_ENTRY: usize = 100;
 
 #[derive(Clone)]
@@ -58,10 +60,13 @@ impl Duty for Transitions {
             let before = reported.get(db).unwrap_or(&none);
             let findings =
                 health.findings.iter().filter_map(|Finding { cause, text, .. }| Some(((*cause)?, text.as_str())));
+            let is_brief = health.unreadable.lasted < OUTAGE_DELAY && !before.contains_key(&EventKind::Damaged);
+            let findings = findings.filter(|(cause, _)| !(is_brief && *cause == Cause::Unavailable));
             let schedules = || coverage::schedules(&state, &state.databases[db]);
             let jobs = Jobs {
                 has_failed: failed.contains(db) || schedules().any(|schedule| schedule.retention_error.is_some()),
-                is_halted: coverage::halted_jobs(&state, &state.databases[db]).next().is_some()
+                is_halted: health.unreadable_tablets() > 0
+                    || coverage::halted_jobs(&state, &state.databases[db]).next().is_some()
                     || schedules().next().is_some() && schedules().all(|schedule| schedule.paused),
             };
             let now = problems(&findings.collect::<Vec<_>>(), jobs, before);
@@ -98,7 +103,7 @@ fn with_failure(state: &State) -> BTreeSet<DbId> {
 #[derive(Clone, Copy, Default)]
 struct Jobs {
     has_failed: bool,
-    /// Whether the running job is stalled or paused, or all schedules are paused.
+    /// Whether the running job is stalled or paused, all schedules are paused, or a table cannot be read.
     is_halted: bool,
 }
 
@@ -108,7 +113,7 @@ fn problems(findings: &[(Cause, &str)], jobs: Jobs, before: &Problems) -> Proble
     let mut is_in_doubt = jobs.is_halted;
     for (cause, text) in findings {
         let kind = match cause {
-            Cause::Damaged => EventKind::Damaged,
+            Cause::Damaged | Cause::Unavailable | Cause::SetAside | Cause::Unlocked => EventKind::Damaged,
             Cause::Stalled => EventKind::Stalled,
             Cause::Overdue => EventKind::Overdue,
             Cause::Failing | Cause::Unwritable if jobs.has_failed => EventKind::Failed,

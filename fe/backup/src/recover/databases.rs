@@ -8,8 +8,10 @@ use crate::restore::submit::point::{Found, Rules, Search};
 use crate::restore::submit::prepare::Loaded;
 use crate::restore::submit::request::RestoreRequest;
 use crate::restore::submit::{prepare, propose, shortfall};
+use coffer_fe_meta::catalog::database::COUNTS_AS_WHOLE;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::error::number::DATABASE_EXISTS;
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties};
@@ -18,6 +20,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 /// The action of something that should be restored and cannot be.
 pub(super) const FAIL: &str = "FAIL";
@@ -45,10 +48,14 @@ fn reason_to_keep(state: &State, name: &str) -> Option<String> {
     Some(format!("job {} is restoring it", job.id))
 }
 
-/// Turns a database's row into KEEP if its step was refused and it has got a table or a job since the plan. Otherwise
-/// returns the error.
+/// Turns a database's row into KEEP if its step was refused and it was created, or got a table or a job, since the
+/// plan. Otherwise returns the error.
 fn keep_instead(state: &State, name: &str, error: Error, changes: &mut [Change]) -> Result<()> {
-    let Some(reason) = reason_to_keep(state, name).filter(|_| !error.kind().is_transient()) else { return Err(error) };
+    let created =
+        (error.number() == DATABASE_EXISTS).then(|| "it was empty, and was created here meanwhile".to_owned());
+    let Some(reason) = reason_to_keep(state, name).or(created).filter(|_| !error.kind().is_transient()) else {
+        return Err(error);
+    };
     let is_planned = |row: &&mut Change| row.kind == "DATABASE" && row.name == name && row.action != "WARNING";
     changes.iter_mut().filter(is_planned).for_each(|row| *row = change("KEEP", "DATABASE", name, &reason));
     Ok(())
@@ -204,10 +211,18 @@ impl<'a> Source<'a> {
         } else {
             ranges.iter().any(|range| !cluster.has_ended(range, until_ms))
         };
+        let own = cluster
+            .snapshots
+            .iter()
+            .filter(|one| database.snapshot.is_some_and(|newest| newest.database_id == one.database_id));
+        let marked = BTreeSet::from_iter(
+            own.filter(|one| one.database_properties.contains_key(COUNTS_AS_WHOLE)).map(|one| &one.id),
+        );
         // What a schedule excludes is not meant to come back, unless another one still archives it.
         let is_whole = |point: &RecoveryPoint| {
             let schedule = cluster.global.as_ref().zip(point.schedule.as_ref());
             !point.partial
+                || point.lost.is_empty() && marked.contains(&point.snapshot)
                 || !is_archived
                     && point.lost.is_empty()
                     && schedule.is_some_and(|((_, content), tag)| content.excludes(&tag.name))
@@ -295,6 +310,8 @@ mod tests {
         };
         assert_eq!(actions(vec![table("t", &["t"])], Error::conflict("")), Some(["KEEP", "WARNING", "RESTORE"]));
         assert_eq!(actions(Vec::new(), Error::conflict("")), None);
+        let exists = coffer_fe_meta::error::database_exists("d");
+        assert_eq!(actions(Vec::new(), exists), Some(["KEEP", "WARNING", "RESTORE"]));
         // After a timeout the job may have been recorded.
         assert_eq!(actions(vec![table("t", &["t"])], Error::timeout("")), None);
     }

@@ -37,6 +37,8 @@ use futures::FutureExt;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+const LOCK_CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// The properties of RESTORE that apply to every database.
 const PASSED_ON: [&str; 4] = ["replication_num", "replication_allocation", "reserve_replica", "timeout"];
 const ALLOW_PARTIAL: &str = "allow_partial";
@@ -91,7 +93,28 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     }
     context.meta.propose(accounts).await?;
     databases::start(context, steps, &mut changes).boxed().await?;
+    changes.extend(check_attached(context, &changes).boxed().await);
     Ok(changes)
+}
+
+/// Adopts the locks of the repositories that `changes` has attached with their credentials, such as a `copy_to` target.
+async fn check_attached(context: &Context, changes: &[Change]) -> Vec<Change> {
+    let mut checks = Vec::new();
+    for new in changes.iter().filter(|one| (one.kind, one.action) == ("REPOSITORY", "CREATE") && one.detail.is_empty())
+    {
+        let Some(record) = context.meta.view(|state| state.find_repository(&new.name).cloned()) else { continue };
+        checks.push(
+            async move {
+                // The repository may be the one that was lost. Its first backup or copy repeats the check.
+                let warning = tokio::time::timeout(LOCK_CHECK_TIMEOUT, weakening::against_storage(context, &record))
+                    .await
+                    .ok()??;
+                Some(change("WARNING", "REPOSITORY", &record.name, warning))
+            }
+            .boxed(),
+        );
+    }
+    futures::future::join_all(checks).await.into_iter().flatten().collect()
 }
 
 struct Recovery<'a> {
@@ -108,7 +131,7 @@ async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &
     context.live_backends().await;
     let (accounts, mut changes) = plan_accounts(context, who, &cluster, options)?;
     // The lock may be newer than the global snapshot, or there may be none.
-    let weaker = weakening::against_storage(record, &listing.open).boxed().await;
+    let weaker = weakening::against_storage(context, record).boxed().await;
     changes.extend(weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail)));
     let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes, findings).boxed().await?;
     changes.extend(doubts(&cluster, &listing.snapshots, &listing.strays, oldest_ms, options.until_ms));

@@ -16,9 +16,8 @@ use coffer_repo::view;
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// How often an archive that does not grow is checked.
@@ -114,13 +113,14 @@ impl Duty for Bases {
     async fn run(self, id: RepositoryId, _: u64) -> Result<()> {
         let (repository, state) = (self.context.repository(id)?, self.context.meta.view(State::clone));
         let mut due: Vec<_> = state.archives_in(id).map(|(db, _, archive)| (db, archive)).collect();
-        let mut checked = self.checked.lock().await;
-        checked.retain(|_, at| at.elapsed() < IDLE_CHECK_INTERVAL);
-        due.retain(|(_, archive)| position(archive).is_some_and(|position| !checked.contains_key(&position)));
+        let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        checked().retain(|_, at| at.elapsed() < IDLE_CHECK_INTERVAL);
+        due.retain(|(_, archive)| position(archive).is_some_and(|position| !checked().contains_key(&position)));
         if !due.is_empty() {
             within_more("the repository", READ_TIMEOUT, check(&self.context, &state, &repository, &due).boxed())
                 .await?;
-            checked.extend(due.iter().filter_map(|(_, archive)| Some((position(archive)?, Instant::now()))));
+            checked().extend(due.iter().filter_map(|(_, archive)| Some((position(archive)?, Instant::now()))));
+            self.context.state_of(id).record_audit(&state, due.iter().map(|(db, _)| *db));
         }
         Ok(())
     }

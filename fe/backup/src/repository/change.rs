@@ -8,10 +8,12 @@
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, take_delete_if_exists, translated};
 use super::protection::{check_exposure, check_lock, check_names, key_file_warning, take_credential};
+use super::weakening::locks;
 use super::{exposure, folder, overlap, store, weakening};
 use crate::context::Context;
 use crate::log;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
+use coffer_fe_cluster::protection::{LOCK_MODE, LOCK_RETENTION};
 use coffer_fe_cluster::rate_hours;
 use coffer_fe_cluster::repositories::{Purpose, target, within};
 use coffer_fe_meta::catalog::backup_log::kind;
@@ -27,6 +29,7 @@ use coffer_repo::{Credential, Opened, probe_object_lock};
 use coffer_stdx::ErrorKind;
 use coffer_stdx::time::now_ms;
 use coffer_store::{Store, azure, hdfs, s3};
+use futures::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,7 +48,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
     context.meta.view(|state| check_names(state, &statement.properties))?;
     let (mut wanted, given, removes) = parse_create(statement)?;
     check_lock(&wanted)?;
-    let _location_lock = folder::lock(&wanted.location).await;
+    let location_lock = folder::lock(&wanted.location).await;
     let is_known = context.meta.view(|state| {
         let known = state.find_repository(&wanted.name).is_some();
         match &wanted.access {
@@ -85,9 +88,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
     warnings.extend(hours_without_limit(&wanted, wanted.limits.unwrap_or_default()));
     warnings.extend(nested.into_iter().chain(key_file_warning(&wanted.properties, &credential)));
     warnings.extend(open.passphrase_warning());
-    if opened == Opened::Attached {
-        warnings.extend(weakening::against_storage(&wanted, &open).await);
-    }
+
     let tried = within("it", async { Ok(open.try_storage(!wanted.read_only).await) }).await;
     warnings.extend(tried.unwrap_or_else(|error: Error| vec![format!("The storage was not tried in full: {error}")]));
     let new = NewRepository {
@@ -105,10 +106,23 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         (entry.detail, entry.weakens) = (format!("{DELETE_IF_EXISTS} deleted whatever was at the location"), true);
         log::note(context, RepositoryId(id), entry).await;
     }
+    std::mem::drop(location_lock);
+    if opened == Opened::Attached {
+        warnings.extend(check_policy(context, &wanted.name).boxed().await);
+    }
     warnings.extend(context.meta.view(|state| exposure::of_repository(state, &wanted.name)));
     // Repeat `info` as a warning, because the user may have meant to create a new repository instead of attaching.
     warnings.extend((!info.is_empty()).then(|| info.clone()));
     Ok(Created { info, warnings })
+}
+
+/// Says which lock a repository has adopted, or what its backups will lack.
+async fn check_policy(context: &Context, name: &str) -> Option<String> {
+    let record = context.meta.view(|state| state.find_repository(name).cloned())?;
+    let warning = weakening::against_storage(context, &record).await;
+    warning.or(locks::known(context, record.id)
+        .0
+        .map(|lock| format!("New backups get the repository's Object Lock ({lock})")))
 }
 
 /// Returns the repository that a statement describes, its explicit remote name if any, and whether to delete the
@@ -268,17 +282,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     }
     let mut properties = translated(&repository.location, properties)?;
     check_properties(&properties)?;
-    // Setting a property removes its aliases.
-    let same_property = match repository.location.as_str() {
-        location if location.starts_with("hdfs:") => hdfs::same_property,
-        location if azure::serves(location, &repository.properties) => azure::same_property,
-        _ => s3::same_property,
-    };
-    for (name, _) in properties.clone() {
-        let others = repository.properties.keys().filter(|other| **other != name && same_property(&name, other));
-        let others: Vec<String> = others.filter(|other| !properties.contains_key(*other)).cloned().collect();
-        properties.extend(others.into_iter().map(|other| (other, String::new())));
-    }
+    add_implied(context, &repository, &mut properties);
     let mut warnings = unused_property_warnings(&repository.location, &properties);
     warnings.extend(key_file_warning(&properties, &credential));
     let rekeys = !matches!(credential, Credential::None);
@@ -311,21 +315,57 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         properties.extend(key);
     }
     warnings.extend(hours_without_limit(&altered, limits.applied_to(repository.limits.unwrap_or_default())));
+    let mut lockable = None;
     if properties.keys().any(|name| !is_hours_property(name)) {
         let proven = within("it", check_access(context, &altered)).await;
         let open = proven.context(|| format!("Repository ping failed with new properties: {}", target(&altered)))?;
         if rekeys && !unlocks {
             warnings.extend(change_passphrase(&altered, &open, &credential).await?);
         }
+        lockable = Some(open).filter(|_| locks::may_lock(&altered));
     }
+    let sets_policy = properties.contains_key(LOCK_RETENTION)
+        || properties.contains_key(LOCK_MODE) && altered.properties.contains_key(LOCK_RETENTION);
     let may_expose = unlocks || properties.contains_key(exposure::IN_GLOBAL_SNAPSHOTS);
     let properties = context.backends.keyring().seal(&properties)?;
     let change = AlteredRepository { repository: repository.id, properties, limits };
+    let _location_lock = if sets_policy { Some(folder::lock(&repository.location).await) } else { None };
     context.meta.propose(Command::AlterRepository(change)).await?;
+    match lockable {
+        // The policy comes second, so that no crash weakens it without the event.
+        Some(open) if sets_policy => within("it", locks::replace(context, &repository, &open).boxed()).await.context(
+            || "the properties were changed, but not the repository's Object Lock policy; run the statement again",
+        )?,
+        Some(_) if !altered.properties.contains_key(LOCK_RETENTION) => {
+            warnings.extend(weakening::against_storage(context, &altered).boxed().await)
+        }
+        _ => {}
+    }
     if may_expose {
         warnings.extend(context.meta.view(|state| exposure::of_repository(state, name)));
     }
     Ok(warnings)
+}
+
+/// Adds the changes that those in `properties` imply.
+fn add_implied(context: &Context, repository: &Repository, properties: &mut Properties) {
+    // Setting a property removes its aliases.
+    let same_property = match repository.location.as_str() {
+        location if location.starts_with("hdfs:") => hdfs::same_property,
+        location if azure::serves(location, &repository.properties) => azure::same_property,
+        _ => s3::same_property,
+    };
+    for (name, _) in properties.clone() {
+        let others = repository.properties.keys().filter(|other| **other != name && same_property(&name, other));
+        let others: Vec<String> = others.filter(|other| !properties.contains_key(*other)).cloned().collect();
+        properties.extend(others.into_iter().map(|other| (other, String::new())));
+    }
+    // A new period keeps an adopted mode, as it keeps one from the properties.
+    if properties.get(LOCK_RETENTION).is_some_and(|period| !period.is_empty())
+        && locks::known(context, repository.id).0.is_some_and(|lock| lock.is_compliance())
+    {
+        properties.entry(LOCK_MODE.to_owned()).or_insert_with(|| "compliance".to_owned());
+    }
 }
 
 async fn change_passphrase(
@@ -408,10 +448,7 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
     };
     let _ = tokio::time::timeout(CLEANUP_TIMEOUT, cleaned).await;
     let mut warnings = context.meta.view(|state| leftovers(state, repository));
-    if !log::write::flush(context, repository).await {
-        warnings.push("the newest entries of its log could not be stored, and are lost".to_owned());
-    }
-    context.meta.propose(Command::DropRepository { repository, leave: true }).await?;
+    warnings.extend(log::dropped::drop_repository(context, repository).boxed().await?);
     context.meta.view(|state| context.shared.repositories.forget_dropped(state));
     Ok(warnings)
 }

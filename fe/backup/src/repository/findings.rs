@@ -4,8 +4,11 @@ use crate::context::Context;
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_meta::catalog::archive::Archive;
 use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
+use coffer_fe_meta::catalog::verify::UnrecordedDamage;
+use coffer_fe_meta::command::{ArchiveStep, Command, EvidenceChange, Extension, UndoChange};
+use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::SnapshotId;
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
@@ -113,6 +116,10 @@ impl Findings {
                 }
             }
         }
+        if !self.damaged_snapshots.is_empty() || self.replayed.iter().any(DatabasePoints::has_discovered_damage) {
+            let found = UnrecordedDamage { pack: None, labels: Vec::new(), timestamp: String::new() };
+            note_damage(context, repository.id, vec![found]).await?;
+        }
         for ((db, schedule), Gap { newest_job, reason, warning }) in self.gaps {
             let change = UndoChange::Archive {
                 db,
@@ -131,6 +138,18 @@ impl Findings {
         }
         Ok(recorded)
     }
+}
+
+/// Logs damage that no job has found, so that health reports it and backups avoid it until a verification has rechecked it.
+pub(crate) async fn note_damage(
+    context: &Context,
+    repository: RepositoryId,
+    found: Vec<UnrecordedDamage>,
+) -> Result<()> {
+    if found.is_empty() || context.meta.view(|state| state.rules < CLAIMS) {
+        return Ok(());
+    }
+    preparatory(context.propose(Extension::Evidence(EvidenceChange::Damage { repository, found }))).await.map(drop)
 }
 
 /// Why the archive's latest changes cannot be restored, although the metadata says that they can.

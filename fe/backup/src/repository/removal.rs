@@ -1,8 +1,7 @@
 //! Deleting from a repository: DROP SNAPSHOT, expiry by retention, and PRUNE.
 //!
 //! A drop is refused while a job uses the snapshot, including through another name for the same location. Repeating the
-//! statement removes whatever a crash left; see `coffer_repo`. An unfinished backup with the same label as a complete
-//! one is hidden from SHOW SNAPSHOT. It is dropped too, unless a job may still be writing it.
+//! statement removes whatever a crash left; see `coffer_repo`.
 
 use super::check_writable;
 use super::overlap::is_same;
@@ -17,8 +16,10 @@ use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
-use coffer_repo::{PruneReport, Remover, SnapshotEntry, SnapshotId, SnapshotStatus, layout};
+use coffer_repo::{DropPlan, Dropper, PruneReport, Remover, SnapshotId, layout};
 use coffer_stdx::time::now_ms;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -32,50 +33,17 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     check_writable(&repository)?;
     let (open, chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
-    for id in &chosen.targets {
-        context.meta.view(|state| check_unused(state, &repository, id))?;
-    }
-    let listed = within("the repository", open.summaries(vec![label.to_owned()])).await.unwrap_or_default();
-    // `unexplained` collects the snapshots dropped without a warning; any that is still listed gets one below.
-    let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
-    let removing = async {
-        for id in &chosen.targets {
-            let summary = listed.iter().flat_map(|one| &one.summary).find(|one| one.id == *id);
-            let mut entry = log::by_user(kind::DROP, &repository.name);
-            (entry.label, entry.database) =
-                (label.to_owned(), summary.map(|one| one.database.clone()).unwrap_or_default());
-            entry.weakens = !chosen.are_unfinished;
-            let work = Box::pin(remove(context, &repository, &open, id));
-            let given = log::deletion(context, repository.id, &open, id, entry, work).await?;
-            unexplained.extend(given.is_empty().then_some(id));
-            warnings.extend(given);
-        }
-        for id in &chosen.unfinished {
-            match remove(context, &repository, &open, id).await {
-                Err(error) if error.kind() == ErrorKind::Conflict => {
-                    tracing::info!(snapshot = %id, %error, "an unfinished backup stays in its repository");
-                }
-                removed => warnings.extend(removed?),
-            }
-        }
-        open.snapshots_of(label).await
-    };
+    let by = Statement { context, repository: &repository, open: &open, weakens: !chosen.are_unfinished };
+    let removing = open.drop_planned(&chosen, &by).boxed();
     let late = |_| {
         let limit = REMOVE_TIMEOUT.as_secs();
         Error::timeout(format!("snapshot '{label}' is not completely removed after {limit} s; run the statement again"))
     };
-    let left = tokio::time::timeout(REMOVE_TIMEOUT, removing).await.map_err(late)??;
+    let dropped = tokio::time::timeout(REMOVE_TIMEOUT, removing).await.map_err(late)??;
     let unchecked =
         |error| vec![format!("Cannot check that the archive is still restorable: {error}; run SHOW ARCHIVE")];
-    warnings.extend(Box::pin(super::audit::audit(context, repository.id)).await.unwrap_or_else(unchecked));
-    let kept = unexplained.into_iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));
-    let warning = |id| {
-        format!(
-            "Some objects of snapshot {id} were kept because they may belong to another cluster's backup with the same label \
-             and timestamp. See SHOW SNAPSHOT; an incomplete snapshot can be dropped 7 days after its timestamp"
-        )
-    };
-    warnings.extend(kept.map(warning));
+    let mut warnings = Box::pin(super::audit::audit(context, repository.id)).await.unwrap_or_else(unchecked);
+    warnings.extend(dropped);
     Ok(warnings)
 }
 
@@ -139,28 +107,36 @@ fn remover(context: &Context) -> Remover {
     context.meta.view(|state| context.shared.lease_attempts.remover(state, now_ms()))
 }
 
-#[derive(Debug, Default, PartialEq)]
-struct Chosen {
-    targets: Vec<SnapshotId>,
-    /// Unfinished backups with the same label.
-    unfinished: Vec<SnapshotId>,
-    /// Whether the targets are unfinished backups too.
-    are_unfinished: bool,
+/// A running DROP SNAPSHOT.
+struct Statement<'a> {
+    context: &'a Context,
+    repository: &'a Repository,
+    open: &'a coffer_repo::Repository,
+    weakens: bool,
 }
 
-impl Chosen {
-    /// Selects among the snapshots of a label. Unfinished ones become the targets if there are no others.
-    fn of(all: &[SnapshotEntry], timestamp: Option<&str>) -> Result<Chosen> {
-        let mut chosen = Chosen::default();
-        for entry in all.iter().filter(|entry| timestamp.is_none_or(|wanted| wanted == entry.timestamp)) {
-            let unfinished = entry.status == SnapshotStatus::Incomplete;
-            let list = if unfinished { &mut chosen.unfinished } else { &mut chosen.targets };
-            list.push(SnapshotId::new(&entry.label, &entry.timestamp)?);
-        }
-        if chosen.targets.is_empty() && !chosen.unfinished.is_empty() {
-            (chosen.targets, chosen.are_unfinished) = (std::mem::take(&mut chosen.unfinished), true);
-        }
-        Ok(chosen)
+impl Dropper for Statement<'_> {
+    fn repository_name(&self) -> &str {
+        &self.repository.name
+    }
+
+    fn remover(&self) -> Remover {
+        remover(self.context)
+    }
+
+    fn check_unused(&self, id: &SnapshotId) -> Result<()> {
+        self.context.meta.view(|state| check_unused(state, self.repository, id))
+    }
+
+    fn logged<'a>(
+        &'a self,
+        id: &'a SnapshotId,
+        database: String,
+        work: BoxFuture<'a, Result<Vec<String>>>,
+    ) -> BoxFuture<'a, Result<Vec<String>>> {
+        let mut entry = log::by_user(kind::DROP, &self.repository.name);
+        (entry.label, entry.database, entry.weakens) = (id.label().to_owned(), database, self.weakens);
+        log::deletion(self.context, self.repository.id, self.open, id, entry, work).boxed()
     }
 }
 
@@ -170,10 +146,10 @@ async fn choose(
     repository: &Repository,
     label: &str,
     timestamp: Option<&str>,
-) -> Result<(coffer_repo::Repository, Chosen)> {
+) -> Result<(coffer_repo::Repository, DropPlan)> {
     let looking = async {
         let open = context.open(repository).await?;
-        let chosen = Chosen::of(&open.snapshots_of(label).await?, timestamp)?;
+        let chosen = DropPlan::of(&open.snapshots_of(label).await?, timestamp)?;
         Ok((open, chosen))
     };
     let (open, chosen) = within("the repository", looking).await?;
@@ -183,23 +159,6 @@ async fn choose(
         return Err(Error::not_found(format!("Snapshot '{label}'{at} does not exist in repository {name}")));
     }
     Ok((open, chosen))
-}
-
-async fn remove(
-    context: &Context,
-    repository: &Repository,
-    open: &coffer_repo::Repository,
-    id: &SnapshotId,
-) -> Result<Vec<String>> {
-    let free = || context.meta.view(|state| check_unused(state, repository, id));
-    let removed = open.drop_snapshot(id, &remover(context), &free).await;
-    // The snapshot was dropped concurrently.
-    if removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        return Ok(Vec::new());
-    }
-    let (removed, warnings) = removed.context(|| format!("drop snapshot {id} from repository {}", repository.name))?;
-    tracing::info!(repository = %repository.name, snapshot = %id, ?removed, "snapshot dropped");
-    Ok(warnings)
 }
 
 /// The name of a database as which the snapshot is attached.
@@ -235,29 +194,5 @@ fn check_unused(state: &State, repository: &Repository, id: &SnapshotId) -> Resu
             "Snapshot '{}' is in use by {kind} job {job}. Can not drop it; wait for the job or cancel it",
             id.label()
         ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unfinished_backup_is_the_target_only_without_a_complete_one() {
-        let (old, new) = ("2022-04-08-15-52-10", "2022-04-08-15-52-20");
-        let entry =
-            |timestamp: &str, status| SnapshotEntry { label: "l".to_owned(), timestamp: timestamp.to_owned(), status };
-        let all = [entry(old, SnapshotStatus::Incomplete), entry(new, SnapshotStatus::Complete)];
-        let ids = |timestamps: &[&str]| timestamps.iter().map(|at| SnapshotId::new("l", at).unwrap()).collect();
-        let chosen = |meant: &[&str], unfinished: &[&str]| Chosen {
-            targets: ids(meant),
-            unfinished: ids(unfinished),
-            are_unfinished: meant == [old],
-        };
-        assert_eq!(Chosen::of(&all, None).unwrap(), chosen(&[new], &[old]));
-        assert_eq!(Chosen::of(&all[..1], None).unwrap(), chosen(&[old], &[]));
-        assert_eq!(Chosen::of(&all, Some(old)).unwrap(), chosen(&[old], &[]));
-        assert_eq!(Chosen::of(&all, Some(new)).unwrap(), chosen(&[new], &[]));
-        assert_eq!(Chosen::of(&all, Some("2000-01-01-00-00-00")).unwrap(), Chosen::default());
     }
 }

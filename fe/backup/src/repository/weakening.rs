@@ -1,21 +1,28 @@
 //! Notices that a repository is attached with less protection than it had, as after a recovery with an outdated CREATE
-//! REPOSITORY. It only warns: a lock that is too long cannot be undone, so the operator decides.
+//! REPOSITORY. [`locks`] adopts what the storage confirms; the operator decides the rest.
+
+pub(crate) mod locks;
 
 use super::exposure::{IN_GLOBAL_SNAPSHOTS, is_kept_out};
+use crate::context::Context;
 use coffer_fe_cluster::protection::{LOCK_MODE, LOCK_RETENTION, object_lock};
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_repo::ObjectLock;
 use coffer_store::lock::LockMode;
+use futures::FutureExt;
 
 /// A snapshot's lock may begin this long before or after its info is written.
 const LOCKING_MS: u64 = 60_000;
 const UNITS: [(u64, char); 4] = [(86_400_000, 'd'), (3_600_000, 'h'), (60_000, 'm'), (1_000, 's')];
 
 /// What `current` lacks of the definition that a global snapshot has `saved`.
-pub(crate) fn against_definition(current: &Repository, saved: &Repository) -> Vec<String> {
+pub(crate) fn against_definition(current: &Repository, saved: &Repository, adopted: Option<ObjectLock>) -> Vec<String> {
     let earlier = object_lock(&saved.properties).ok().flatten();
-    let lock = earlier.and_then(|earlier| weaker_lock(current, earlier, 0));
+    let lock = earlier
+        .filter(|earlier| !adopted.is_some_and(|lock| lock.covers(*earlier)))
+        .and_then(|earlier| weaker_lock(current, earlier, 0));
     let key = (is_kept_out(&saved.properties) && !is_kept_out(&current.properties)).then(|| {
         format!(
             "Global snapshots will hold its key, which was kept out before. To keep it out: ALTER REPOSITORY `{}` SET \
@@ -26,17 +33,28 @@ pub(crate) fn against_definition(current: &Repository, saved: &Repository) -> Ve
     lock.into_iter().chain(key).collect()
 }
 
-/// A warning if new snapshots would get a weaker lock than the newest one in the storage has.
-pub(crate) async fn against_storage(current: &Repository, open: &coffer_repo::Repository) -> Option<String> {
-    if current.read_only {
+/// Adopts the lock of a repository that is in the catalog. Returns a warning if new snapshots get a weaker one than its
+/// policy asks for, or than the newest one in the storage has.
+pub(crate) async fn against_storage(context: &Context, current: &Repository) -> Option<String> {
+    if !locks::may_lock(current) {
         return None;
     }
-    match within("the repository", open.newest_lock()).await {
-        Ok(earlier) => weaker_lock(current, earlier?, LOCKING_MS),
-        Err(error) => Some(format!(
+    let check = async {
+        let open = locks::refresh(context, current.id, &context.open(current).await?, true).await?;
+        let follows_policy =
+            context.meta.view(|state| state.rules >= CLAIMS) && !current.properties.contains_key(LOCK_RETENTION);
+        let (adopted, shortfall) = locks::known(context, current.id);
+        let shortfall = shortfall.map(|why| format!("New backups lack the repository's Object Lock, because {why}. Set {LOCK_RETENTION} with ALTER REPOSITORY"));
+        if follows_policy && (adopted.is_some() || shortfall.is_none()) {
+            return Ok(shortfall);
+        }
+        Ok(open.newest_lock().await?.and_then(|earlier| weaker_lock(current, earlier, LOCKING_MS)).or(shortfall))
+    };
+    within("the repository", check.boxed()).await.unwrap_or_else(|error| {
+        Some(format!(
             "Cannot tell whether new backups get the same Object Lock as earlier ones: {error}. Check {LOCK_RETENTION}"
-        )),
-    }
+        ))
+    })
 }
 
 /// With a `tolerance_ms`, the `earlier` period was measured. A renewed lock makes that too long, so it is not advised.
@@ -94,14 +112,17 @@ mod tests {
             (("24h", "compliance"), ("1d", "governance"), None),
             (("1d", ""), ("", ""), None),
         ] {
-            let warnings = against_definition(&locked(current.0, current.1), &locked(saved.0, saved.1));
+            let warnings = against_definition(&locked(current.0, current.1), &locked(saved.0, saved.1), None);
             let shown = warnings.iter().map(|text| text.split_once("PROPERTIES ").unwrap().1.to_owned());
             let wanted = advice.map(|(period, mode)| {
                 format!(r#"("object_lock.retention" = "{period}", "object_lock.mode" = "{mode}")"#)
             });
             assert_eq!(Vec::from_iter(shown), Vec::from_iter(wanted), "{current:?} after {saved:?}");
         }
-        assert_eq!(against_definition(&Repository { read_only: true, ..locked("", "") }, &locked("1d", "")), [""; 0]);
+        assert_eq!(
+            against_definition(&Repository { read_only: true, ..locked("", "") }, &locked("1d", ""), None),
+            [""; 0]
+        );
     }
 
     #[test]

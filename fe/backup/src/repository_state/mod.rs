@@ -4,7 +4,7 @@ pub(crate) mod foreign_bases;
 
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::RepositoryId;
+use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::{PruneProgress, SummaryCache};
 use foreign_bases::ForeignBases;
 use std::collections::BTreeMap;
@@ -33,6 +33,8 @@ pub(crate) struct RepositoryState {
     prunes: Mutex<Vec<Weak<PruneProgress>>>,
     /// The ids of the schedules whose retention is planning or expiring.
     expiring: Mutex<Vec<Weak<str>>>,
+    /// When the end of each database's archive was last checked.
+    audited: Mutex<BTreeMap<DbId, Instant>>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
@@ -69,6 +71,7 @@ impl Default for RepositoryState {
             opened,
             prunes,
             expiring,
+            audited: Mutex::default(),
             unindexed,
             manifest_readers: Semaphore::new(MANIFEST_READERS),
             foreign_bases,
@@ -109,6 +112,16 @@ impl RepositoryState {
 
     pub(crate) fn is_expiring(&self, schedule: &str) -> bool {
         lock(&self.expiring).iter().filter_map(Weak::upgrade).any(|id| *id == *schedule)
+    }
+
+    pub(crate) fn record_audit(&self, state: &State, databases: impl Iterator<Item = DbId>) {
+        let mut audited = lock(&self.audited);
+        audited.extend(databases.map(|db| (db, Instant::now())));
+        audited.retain(|db, _| state.databases.contains_key(db));
+    }
+
+    pub(crate) fn audit_age(&self, db: DbId) -> Option<Duration> {
+        lock(&self.audited).get(&db).map(Instant::elapsed)
     }
 
     /// The progress of the oldest running prune.

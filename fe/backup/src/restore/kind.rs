@@ -1,12 +1,14 @@
 //! A restore as a kind of job.
 
+use super::damage;
 use super::tasks::{self, Downloads};
 use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::cluster_status::Facts;
+use crate::job::common;
 use crate::job::progress::JobProgress;
 use crate::job::runtime_state::Memory;
 use crate::job::unrecorded;
-use crate::job_context::{JobContext, with_timeout};
+use crate::job_context::{JobContext, gone, with_timeout};
 use crate::job_kind::{JobKind, Position, Transfer, foreign_task};
 use crate::job_lease::JobLease;
 use async_trait::async_trait;
@@ -15,12 +17,19 @@ use coffer_fe_meta::command::Command;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
 use coffer_stdx::error::Reason;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
+use std::sync::OnceLock;
+
+/// The task that assesses damage before the job fails.
+const ASSESS: Key = Key::Conclude;
 
 #[derive(Default)]
 pub(crate) struct Restoring {
     downloads: Downloads,
     lease: JobLease,
+    /// The damage that fails the job, and the advice that [`ASSESS`] has found for it.
+    damage: OnceLock<Error>,
+    advice: OnceLock<String>,
 }
 
 fn is_downloading(id: JobId, state: &State) -> bool {
@@ -51,6 +60,21 @@ impl JobKind for Restoring {
             // A drill tells a damaged snapshot from other failures of its restore by this kind.
             if state.job_summary(id)?.parent.is_some() {
                 ErrorKind::Corrupt.name().clone_into(&mut error.kind);
+            } else if let Some(advice) = self.advice.get() {
+                let lead = damage.lead().unwrap_or(damage.message());
+                error.message = error.message.replacen(lead, &format!("{lead}. {advice}"), 1);
+            } else if memory.failures(ASSESS) == 0 {
+                self.damage.get_or_init(|| damage.clone());
+                let others = memory.tasks.iter().filter(|(key, task)| task.running && **key != ASSESS);
+                let mut actions = Vec::from_iter(others.map(|(key, _)| Action::Stop(*key)));
+                common::start_with(
+                    memory,
+                    facts,
+                    ASSESS,
+                    || Task { key: ASSESS, backend: None, tablets: Vec::new() },
+                    &mut actions,
+                );
+                return Some(actions);
             }
             // Record the damage before the job ends.
             actions.splice(..0, unrecorded::of_failure(state, id, damage).map(Action::Propose));
@@ -60,6 +84,13 @@ impl JobKind for Restoring {
 
     async fn perform(&self, job: &JobContext, task: Task) -> Result<Fact> {
         match (task.key, task.backend) {
+            (ASSESS, _) => {
+                let record = job.context.meta.view(|state| state.restores.get(&job.id).cloned());
+                let (record, damage) = record.zip(self.damage.get()).ok_or_else(|| gone(job.id))?;
+                let advice = damage::assess(&job.context, &record, damage).await;
+                self.advice.get_or_init(|| advice);
+                Ok(Fact::Done)
+            }
             (Key::Prepare(backend), _) => tasks::prepare(job, backend, &task).await,
             (Key::Download(part), Some(backend)) => self.downloads.download(job, backend, part, &task).await,
             (Key::Activate(backend), _) => tasks::activate(job, backend, &task).await,

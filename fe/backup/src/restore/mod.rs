@@ -15,9 +15,11 @@
 //! replicas move to others (`lost_backend`). A crash before the switch leaves the old data intact, and the next leader
 //! repeats the tasks that are not recorded as done.
 
+mod damage;
 pub(crate) mod kind;
 mod lost_backend;
 pub(crate) mod manifest_index;
+pub mod misdated;
 mod rebuild;
 pub mod submit;
 pub(crate) mod tasks;

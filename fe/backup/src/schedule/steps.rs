@@ -21,6 +21,8 @@ const MAX_JOBS_WITH_HALTED: usize = 16;
 const MAX_RETENTION_PASSES: usize = 4;
 /// While a run has many databases to go, their retention waits this long to share a pass, which lists the repository.
 const RETENTION_DELAY_MS: u64 = 60_000;
+/// How long retention waits at most for a running verification.
+const VERIFICATION_WAIT_MS: u64 = 300_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Task {
@@ -100,7 +102,7 @@ fn start_retention(destinations: &[Destination<'_>], slots: usize, plan: &mut Pl
     for one in destinations.iter().filter(|one| !occupied.contains(&one.schedule.id)) {
         let Some(Due { revision, since_ms }) = one.retention_due() else { continue };
         let task = Task { schedule: one.schedule.id.clone(), step: Step::Retain { revision } };
-        if plan.is_ready(&task) && !awaits_run(one.schedule, since_ms, plan) {
+        if plan.is_ready(&task) && !awaits_run(*one, since_ms, plan) && !awaits_verification(*one, plan) {
             due.push((plan.started_ms(&task), since_ms, task));
         }
     }
@@ -124,11 +126,26 @@ fn start_copies(state: &State, destinations: &[Destination<'_>], plan: &mut Plan
 }
 
 /// Whether retention that is pending since `since_ms` should wait for more of the run. A time in the future is wrong.
-fn awaits_run(schedule: &Schedule, since_ms: u64, plan: &mut Plan<'_, Task>) -> bool {
-    let to_go = schedule.targets.values().filter(|target| target.ticket.is_some() && !target.retention_pending);
-    to_go.count() > MAX_JOBS_PER_SCHEDULE
+fn awaits_run(one: Destination<'_>, since_ms: u64, plan: &mut Plan<'_, Task>) -> bool {
+    let to_go = one.schedule.targets.values().filter(|target| target.ticket.is_some() && !target.retention_pending);
+    let is_verified_later = one.schedule.spec.verifies() && one.rotation().backups > 0 && !one.has_whole_run();
+    (to_go.count() > MAX_JOBS_PER_SCHEDULE || is_verified_later)
         && since_ms <= plan.now_ms()
         && !plan.has_reached(since_ms + RETENTION_DELAY_MS)
+}
+
+/// Whether retention should wait for the verification of the same run, which may find damage or verify the newest
+/// snapshots. It does not once more snapshots arrive, or it might never run.
+fn awaits_verification(one: Destination<'_>, plan: &mut Plan<'_, Task>) -> bool {
+    let (state, rotation) = (one.state, one.rotation());
+    if one.copies.is_some_and(|copies| !copies.pending.is_empty()) {
+        return false;
+    }
+    let job = rotation.job.filter(|_| rotation.backups == 0).and_then(|job| state.verifications.get(&job));
+    let started_ms =
+        job.filter(|job| state.job_activity(JobRef::Verify(job)) == Activity::Running).map(|job| job.times.created);
+    let is_starting = plan.running().any(|task| task.step == Step::Verify && task.schedule == one.schedule.id);
+    is_starting || started_ms.is_some_and(|ms| ms <= plan.now_ms() && !plan.has_reached(ms + VERIFICATION_WAIT_MS))
 }
 
 /// Keeps the `runs` whose database is free, or has a backup that gives way, and whose schedule has a free slot.

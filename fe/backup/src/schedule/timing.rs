@@ -67,15 +67,33 @@ pub fn next_slot(schedule: &Schedule) -> Option<u64> {
 }
 
 pub(crate) fn slot_after(schedule: &Schedule, after_ms: u64) -> Option<u64> {
-    let after = seconds(after_ms);
-    let next = match &schedule.spec.timing {
-        Timing::Cron(text) => next_in_zone(&parse_cron(text).ok()?, zone_of(schedule), after)?,
-        Timing::Every { count, unit } => {
-            let step = interval_s(*count, unit).ok()?.cast_signed();
-            after + step - (after - seconds(schedule.origin_ms)).rem_euclid(step)
-        }
-    };
-    u64::try_from(next).ok()?.checked_mul(1_000)
+    Slots::of(schedule).after(after_ms)
+}
+
+/// The run times of a current or an earlier timing.
+#[derive(Clone, Copy)]
+pub(crate) struct Slots<'a> {
+    pub(crate) timing: &'a Timing,
+    pub(crate) zone: &'a str,
+    pub(crate) origin_ms: u64,
+}
+
+impl Slots<'_> {
+    pub(crate) fn of(schedule: &Schedule) -> Slots<'_> {
+        Slots { timing: &schedule.spec.timing, zone: zone_of(schedule), origin_ms: schedule.origin_ms }
+    }
+
+    pub(crate) fn after(self, after_ms: u64) -> Option<u64> {
+        let after = seconds(after_ms);
+        let next = match self.timing {
+            Timing::Cron(text) => next_in_zone(&parse_cron(text).ok()?, self.zone, after)?,
+            Timing::Every { count, unit } => {
+                let step = interval_s(*count, unit).ok()?.cast_signed();
+                after + step - (after - seconds(self.origin_ms)).rem_euclid(step)
+            }
+        };
+        u64::try_from(next).ok()?.checked_mul(1_000)
+    }
 }
 
 pub(super) fn seconds(ms: u64) -> i64 {

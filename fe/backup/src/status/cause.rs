@@ -1,6 +1,6 @@
 //! Why a database is not safely backed up.
 
-/// The kind of a finding, most urgent first.
+/// The kind of a finding. Those up to `Clock` are in the order of their urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Cause {
@@ -25,6 +25,12 @@ pub enum Cause {
     Paused,
     /// The leader's clock has made a long step that may be wrong.
     Clock,
+    /// Backups lack the Object Lock that their repository asks for.
+    Unlocked,
+    /// A table has tablets that no working backend has.
+    Unavailable,
+    /// Acknowledged rows are on a backend, but in no table and no backup.
+    SetAside,
 }
 
 impl Cause {
@@ -43,7 +49,7 @@ impl Cause {
     ];
 
     pub fn all() -> impl Iterator<Item = Cause> {
-        Cause::ALL.into_iter().chain([Cause::Clock])
+        Cause::ALL.into_iter().chain([Cause::Clock, Cause::Unlocked, Cause::Unavailable, Cause::SetAside])
     }
 
     pub fn name(self) -> &'static str {
@@ -59,6 +65,9 @@ impl Cause {
             Cause::Incomplete => "INCOMPLETE",
             Cause::Paused => "PAUSED",
             Cause::Clock => "CLOCK",
+            Cause::Unlocked => "UNLOCKED",
+            Cause::Unavailable => "UNAVAILABLE",
+            Cause::SetAside => "SET_ASIDE",
         }
     }
 }

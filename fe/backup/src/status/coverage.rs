@@ -2,18 +2,19 @@
 //!
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
+pub use super::finding::{Finding, Status};
 pub use crate::compat::in_coverage::*;
 
 use super::cause::Cause;
+use super::clock::{clock_steps, misdated_backup};
 use super::copies::CopyStatus;
-use super::{archive, copies, drills, global, lost, runs};
-use crate::dating::Dating;
-use crate::schedule::timing;
+use super::unreadable::Unreadable;
+use super::{archive, copies, drills, global, lateness, lost, runs, set_aside};
 use coffer_fe_meta::catalog::backup_history::PastBackup;
-use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::extensions::Extensions;
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
@@ -23,8 +24,10 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::time;
 use coffer_proto::ids::{PartitionId, RepositoryId};
 use coffer_repo::Listed;
+use coffer_stdx::ErrorKind;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Maximum backups per database to look up in their repositories.
 const MAX_CANDIDATES: usize = 8;
@@ -32,41 +35,6 @@ const MAX_CANDIDATES: usize = 8;
 const MAX_NAMED_TABLES: usize = 5;
 /// Without an active schedule, a backup is overdue at this age.
 const UNSCHEDULED_MAX_AGE_MS: u64 = 36 * 3_600_000;
-/// Minimum grace period for a late scheduled run.
-const MIN_GRACE_MS: u64 = 60_000;
-
-/// A database's protection status, most urgent first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum Status {
-    /// The newest backup is known to be damaged.
-    Damaged,
-    Unprotected,
-    /// The newest backup is too old.
-    Overdue,
-    /// The repository cannot be read.
-    Unknown,
-    /// A job is stalled, the last attempt failed, tables are left out, or the repository has other damaged snapshots.
-    Warning,
-    /// The database has a backup, and no other status applies.
-    Ok,
-    /// There is nothing to back up.
-    Empty,
-}
-
-impl Status {
-    pub fn name(self) -> &'static str {
-        match self {
-            Status::Damaged => "DAMAGED",
-            Status::Unprotected => "UNPROTECTED",
-            Status::Overdue => "OVERDUE",
-            Status::Unknown => "UNKNOWN",
-            Status::Warning => "WARNING",
-            Status::Ok => "OK",
-            Status::Empty => "EMPTY",
-        }
-    }
-}
 
 /// A finished backup, which may have been dropped since.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,25 +60,6 @@ pub struct Newest {
     pub listed: Result<Listed, String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub struct Finding {
-    pub status: Status,
-    /// `None` for a mere note.
-    pub cause: Option<Cause>,
-    pub text: String,
-}
-
-impl Finding {
-    fn new(status: Status, cause: Cause, text: impl Into<String>) -> Finding {
-        Finding { status, cause: Some(cause), text: text.into() }
-    }
-
-    fn note(status: Status, text: impl Into<String>) -> Finding {
-        Finding { status, cause: None, text: text.into() }
-    }
-}
-
 /// The health of one database's backups.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -120,9 +69,22 @@ pub struct Health {
     pub newest: Option<Newest>,
     /// The worst of its schedules' copies; `None` if no schedule copies it.
     pub copy: Option<CopyStatus>,
+    /// The name in its newest backup, if it has been renamed since.
+    pub former_name: Option<String>,
+    /// The time since this leader last found the newest records of its archives in their repositories.
+    pub archive_check_age: Option<Duration>,
+    /// Whether the newest backup lacks rows that are older than it: whole tables, partitions, or rows that are set aside.
+    pub leaves_rows_out: bool,
+    pub(crate) unreadable: Unreadable,
+    pub(super) lost_tablets: u64,
 }
 
 impl Health {
+    /// The tablets without a working replica, whether or not they count as lost.
+    pub fn unreadable_tablets(&self) -> u64 {
+        self.unreadable.tablets + self.lost_tablets
+    }
+
     pub fn status(&self) -> Status {
         self.findings.first().map_or(Status::Ok, |finding| finding.status)
     }
@@ -143,6 +105,7 @@ pub(crate) struct Observed<'a> {
     pub(crate) lost_globals: &'a BTreeSet<global::Place>,
     /// The errors of the repositories that failed their last check.
     pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
+    pub(crate) unreadable: Unreadable,
     pub(crate) now_ms: u64,
 }
 
@@ -204,7 +167,8 @@ pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<
 }
 
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
-    let Observed { newest, gone, lost_globals, faults, now_ms } = observed;
+    let Observed { newest, gone, lost_globals, faults, unreadable, now_ms } = observed;
+    let (mut tables_left_out, mut former_name) = (0, None);
     let mut findings: Vec<Finding> = halted_jobs(state, database).filter_map(|job| halt(&job)).collect();
     findings.extend(failures(state, database));
     findings.extend(schedules(state, database).filter_map(|schedule| {
@@ -212,11 +176,20 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
     }));
     findings.extend(lost::problem(state, database).map(|text| Finding::new(Status::Warning, Cause::Damaged, text)));
-    findings.extend(lost::returned(state, database, now_ms).map(|text| Finding::note(Status::Ok, text)));
+    findings.extend(
+        set_aside::problems(state, database)
+            .into_iter()
+            .map(|text| Finding::new(Status::Warning, Cause::SetAside, text)),
+    );
+    findings.extend(unreadable.describe().map(|text| Finding::new(Status::Warning, Cause::Unavailable, text)));
     findings.extend(unreachable_repositories(state, database, faults));
     findings.extend(copies_and_drills(state, database, &gone, now_ms));
     if !database.tables.is_empty() && !state.is_transient(database) {
         findings.extend(clock_steps(state, now_ms).chain(misdated_backup(state, database)));
+        let used = schedules(state, database).flat_map(|schedule| repositories(state, schedule));
+        let used = used.chain(newest.as_ref().map(|newest| newest.backup.repository));
+        let unlocked = super::locks::problems(state, database.id, used.collect());
+        findings.extend(unlocked.into_iter().map(|text| Finding::new(Status::Warning, Cause::Unlocked, text)));
     }
     match &newest {
         None if state.attachments.contains_key(&database.id) => {
@@ -235,60 +208,50 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         Some(newest) => {
             findings.extend(integrity(newest));
             findings.extend(other_damage(state, database, newest));
-            findings.extend(missing_tables(state, database, &gone));
+            tables_left_out = missing_tables(state, database, &gone, &mut findings);
             // A failure of the whole run is reported once, for the database.
             let working = schedules(state, database).filter(|one| runs::problem(state, one, &database.name).is_none());
             let problems = working.flat_map(|schedule| global::problems(state, schedule, lost_globals));
             findings.extend(problems.map(|text| Finding::new(Status::Warning, Cause::Incomplete, text)));
             let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
-            let former_name = summary.map(|summary| &summary.database).filter(|name| **name != database.name);
+            former_name = summary.map(|summary| summary.database.clone()).filter(|name| *name != database.name);
             findings.extend(
-                former_name.map(|name| Finding::note(Status::Ok, format!("Backed up under its former name {name}"))),
+                former_name
+                    .as_ref()
+                    .map(|name| Finding::note(Status::Ok, format!("Backed up under its former name {name}"))),
             );
             findings.extend(lateness(state, database, newest.backup.finished_ms, now_ms));
         }
     }
+    if findings.iter().all(|finding| finding.cause != Some(Cause::Damaged)) && newest.is_some() {
+        findings.extend(failed_verifications(state, database));
+    }
     findings.sort();
     let is_copy_gone = copies(state, database).iter().any(|copy| gone.contains(copy));
     let statuses = schedules(state, database).filter_map(|one| copies::status(state, one, database.id, now_ms));
-    Health { findings, newest, copy: statuses.chain(is_copy_gone.then_some(CopyStatus::Failing)).max() }
+    let copy = statuses.chain(is_copy_gone.then_some(CopyStatus::Failing)).max();
+    let lost_tablets = state.extensions().lost.of(database).count() as u64;
+    let summary = newest.as_ref().and_then(|newest| newest.listed.as_ref().ok()?.summary.as_ref());
+    let leaves_rows_out = tables_left_out > 0
+        || summary.is_some_and(|summary| summary.partial || !summary.lost_partitions().is_empty())
+        || findings.iter().any(|finding| finding.cause == Some(Cause::SetAside));
+    Health { findings, newest, copy, leaves_rows_out, former_name, archive_check_age: None, unreadable, lost_tablets }
 }
 
-/// Findings for the recent steps of the leader's clock. Only a long one that has not been corrected is a warning.
-fn clock_steps(state: &State, now_ms: u64) -> impl Iterator<Item = Finding> + use<> {
-    let clock = state.history.clock().at(now_ms);
-    let span = |step: Step| format!("from {} to {} UTC", time(step.from_ms), time(step.to_ms));
-    let doubt = |step: Step, text: String| match step.is_long() {
-        true => Finding::new(Status::Warning, Cause::Clock, format!("{text}. Check the frontends' clocks")),
-        false => Finding::note(Status::Ok, text),
+/// Findings for the scheduled verifications that did not finish. The damage that a finished one has found is reported as such.
+fn failed_verifications(state: &State, database: &Database) -> Vec<Finding> {
+    let finding = |schedule: &Schedule| {
+        let failure = schedule.verify_error.as_ref()?;
+        let job = state
+            .verifications
+            .values()
+            .rfind(|job| job.schedule() == Some(&schedule.id) && job.times.finished == failure.at_ms)?;
+        let cause =
+            if job.error.as_ref()?.kind == ErrorKind::Cancelled.name() { Cause::Cancelled } else { Cause::Failing };
+        let text = format!("The verification of schedule {} did not finish: {}", schedule.spec.name, failure.message);
+        Some(Finding::new(Status::Warning, cause, text))
     };
-    let jump = clock
-        .jumps
-        .iter()
-        .copied()
-        .filter(|step| Some(*step) != clock.correction)
-        .max_by_key(Step::size_ms)
-        .map(|step| {
-            doubt(
-                step,
-                format!("The clock jumped {}, or the cluster was down; expiry ignores that time for a day", span(step)),
-            )
-        });
-    let setback = clock.setback.map(|step| doubt(step, format!("The clock jumped back {}", span(step))));
-    let corrected = |step| Finding::note(Status::Ok, format!("A clock jump was corrected {}", span(step)));
-    [jump, setback, clock.correction.map(corrected)].into_iter().flatten()
-}
-
-/// RESTORE DATABASE does not take a snapshot from under a wrong clock unasked, so the database needs another.
-fn misdated_backup(state: &State, database: &Database) -> Option<Finding> {
-    let newest = state.backup_history.get(&database.id)?.newest()?;
-    Dating::by_log(state).of_finished_backup(newest).is_wrong.then(|| {
-        Finding::new(
-            Status::Warning,
-            Cause::Clock,
-            format!("A wrong clock dated the newest backup, '{}'; take another", newest.label),
-        )
-    })
+    schedules(state, database).filter_map(finding).collect()
 }
 
 fn failed_recovery(state: &State, database: &Database) -> Option<Finding> {
@@ -317,6 +280,17 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     }
     if let Some(error) = drills::last_drill(state, database.id).and_then(|record| record.error.as_ref()) {
         found.push(Finding::new(Status::Warning, Cause::Failing, format!("A restore drill failed: {}", error.message)));
+    }
+    let mut drilled = schedules(state, database)
+        .filter(|one| one.spec.properties.contains_key(DRILL_EVERY))
+        .flat_map(|one| repositories(state, one));
+    if let Some(why) = drilled.find_map(|id| state.extensions().drilled.get(&database.id)?.get(&id)?.cancelled.as_ref())
+    {
+        found.push(Finding::new(
+            Status::Warning,
+            Cause::Cancelled,
+            format!("A scheduled drill was cancelled: {}", why.message),
+        ));
     }
     if database.pauses_partition_drops() {
         found.push(Finding::note(
@@ -459,12 +433,13 @@ fn integrity(newest: &Newest) -> Option<Finding> {
     Some(Finding::new(Status::Warning, Cause::Incomplete, "The newest backup holds only part of the database"))
 }
 
-/// Findings for non-empty tables that have no partition in any backup.
-fn missing_tables(state: &State, database: &Database, gone: &[Candidate]) -> Vec<Finding> {
+/// Adds findings for non-empty tables that have no partition in any backup. Returns how many of them no schedule takes.
+fn missing_tables(state: &State, database: &Database, gone: &[Candidate], findings: &mut Vec<Finding>) -> usize {
     // Without a history (Coffer 0.1.0 recorded none), it is unknown which tables were backed up.
     if history(state, database).next().is_none() {
-        return Vec::new();
+        return 0;
     }
+    let mut left_out = 0;
     let (lost, kept): (Vec<_>, Vec<_>) = history(state, database).partition(|past| gone.contains(&Candidate::of(past)));
     let [lost, saved]: [BTreeSet<PartitionId>; 2] =
         [lost, kept].map(|backups| backups.into_iter().flat_map(|past| past.versions.into_keys()).collect());
@@ -480,6 +455,7 @@ fn missing_tables(state: &State, database: &Database, gone: &[Candidate]) -> Vec
             true => !names(selection),
             false => selection.all_tables || names(selection) || *selection == Selection::default(),
         };
+        left_out += usize::from(!selections().any(takes));
         let finding = if selections().any(takes) {
             (Status::Ok, "New tables that wait for the next run")
         } else if selections().any(|selection| selection.exclude) {
@@ -497,7 +473,8 @@ fn missing_tables(state: &State, database: &Database, gone: &[Candidate]) -> Vec
         let cause = (status == Status::Warning).then_some(Cause::Incomplete);
         Finding { status, cause, text: format!("{what}: {}{more}", tables.join(", ")) }
     };
-    missing.into_iter().map(describe).collect()
+    findings.extend(missing.into_iter().map(describe));
+    left_out
 }
 
 /// A finding if an active schedule should have left a backup by now.
@@ -514,10 +491,8 @@ fn lateness_without_backup(state: &State, database: &Database, now_ms: u64) -> O
 /// A finding if the backup is overdue: halfway between a missed scheduled run and the next, or by age if unscheduled.
 fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -> Option<Finding> {
     let deadlines = schedules(state, database).filter(|schedule| !schedule.paused).filter_map(|schedule| {
-        let due = timing::slot_after(schedule, finished_ms)?;
-        let grace = (timing::slot_after(schedule, due)? - due) / 2;
         Some((
-            due + grace.max(MIN_GRACE_MS),
+            lateness::deadline_ms(schedule, state.ledger(schedule), finished_ms, now_ms)?,
             format!("No backup has finished since schedule {} was due", schedule.spec.name),
         ))
     });
@@ -526,6 +501,8 @@ fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -
         (finished_ms + UNSCHEDULED_MAX_AGE_MS, format!("No backup for over {hours} hours, and no active schedule"))
     };
     let (deadline, text) = deadlines.min().unwrap_or_else(unscheduled);
+    let text =
+        if database.tables.is_empty() { format!("{text}. It has no tables left; restore or drop it") } else { text };
     (now_ms > deadline).then(|| Finding::new(Status::Overdue, Cause::Overdue, text))
 }
 

@@ -3,11 +3,14 @@
 use super::coverage::{self, Candidate, Health, Newest, Observed};
 use super::global::Place;
 use super::newest::{find_newest_of, look_up_all, lost_globals};
+use super::unreadable::Scans;
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +22,16 @@ use tokio::time::Instant;
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// The same for a lookup that failed.
 const MAX_FAILURE_AGE: Duration = Duration::from_secs(10);
+/// How often all tablets are checked for a working replica.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a scan waits for a new leader's first contact with its backends.
+const CONTACT_WAIT: Duration = Duration::from_secs(2);
 
 /// Reports the health of every database. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Monitor {
     lookups: Arc<Mutex<BTreeMap<DbId, Lookup>>>,
+    scans: Arc<Mutex<Scans>>,
     /// Held while repositories are read, so that frequent callers do not pile up requests.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
@@ -54,20 +62,20 @@ impl Monitor {
     /// Looks up each database's newest backup in its repository now.
     pub async fn fresh(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
         self.look_up(context, state, state.databases.values().collect()).await;
-        self.known(context, state)
+        self.known_of(context, state, state.databases.values().collect(), Duration::ZERO).await
     }
 
     /// Like [`Monitor::fresh`], for one database.
     pub async fn fresh_of(&self, context: &Context, state: &State, database: &Database) -> BTreeMap<DbId, Health> {
         self.look_up(context, state, vec![database]).await;
-        self.known_of(context, state, std::iter::once(database))
+        self.known_of(context, state, vec![database], Duration::ZERO).await
     }
 
     /// Like [`Monitor::fresh`], but reuses recent lookups. For callers that poll.
     pub async fn current(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
         let _reading = self.reading.lock().await;
         self.look_up_outdated(context, state).await;
-        self.known(context, state)
+        self.known(context, state).await
     }
 
     /// Like [`Monitor::current`], but answers after `limit` with what is known. The lookups continue in the background.
@@ -84,7 +92,7 @@ impl Monitor {
         if !matches!(tokio::time::timeout(limit, reading).await, Ok(Ok(()))) {
             tracing::debug!("reporting backup health without waiting for the repositories");
         }
-        self.known(context, state)
+        self.known(context, state).await
     }
 
     fn lookups(&self) -> MutexGuard<'_, BTreeMap<DbId, Lookup>> {
@@ -137,16 +145,27 @@ impl Monitor {
         }
     }
 
-    fn known(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
-        self.known_of(context, state, state.databases.values())
+    async fn scan(&self, context: &Context, state: &State, databases: &[&Database], max_age: Duration) {
+        context.backends.acquainted(&Vec::from_iter(state.backends.keys().copied()), CONTACT_WAIT).await;
+        self.scans.lock().unwrap_or_else(PoisonError::into_inner).refresh(context, state, databases, max_age);
     }
 
-    fn known_of<'a>(
+    async fn known(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
+        self.known_of(context, state, state.databases.values().collect(), SCAN_INTERVAL).await
+    }
+
+    /// Reuses scans of the tablets up to `max_age`.
+    async fn known_of(
         &self,
         context: &Context,
         state: &State,
-        databases: impl Iterator<Item = &'a Database>,
+        databases: Vec<&Database>,
+        max_age: Duration,
     ) -> BTreeMap<DbId, Health> {
+        // The lookups may have taken seconds, in which tablets were dropped or moved.
+        let current = context.meta.view(State::clone);
+        let existing = Vec::from_iter(databases.iter().filter_map(|database| current.databases.get(&database.id)));
+        self.scan(context, &current, &existing, max_age).await;
         let fault = |id: &RepositoryId| Some((*id, context.backends.repository_fault(*id)?.message));
         let faults: BTreeMap<RepositoryId, String> = state.repositories.keys().filter_map(fault).collect();
         let assess = |database: &Database| {
@@ -160,9 +179,33 @@ impl Monitor {
                     (backup.map(|backup| Newest { backup, listed }), Vec::new(), Arc::default())
                 }
             };
-            let observed = Observed { newest, gone, lost_globals: &lost, faults: &faults, now_ms: now_ms() };
-            (database.id, coverage::assess(state, database, observed))
+            let unreadable = self.scans.lock().unwrap_or_else(PoisonError::into_inner).of(database.id);
+            let observed =
+                Observed { newest, gone, lost_globals: &lost, faults: &faults, unreadable, now_ms: now_ms() };
+            let archiving = coverage::schedules(state, database).filter(|one| one.spec.is_continuous());
+            let ages: Option<Vec<Duration>> =
+                archiving.map(|one| context.state_of(one.spec.repository).audit_age(database.id)).collect();
+            let archive_check_age = ages.into_iter().flatten().max();
+            (database.id, Health { archive_check_age, ..coverage::assess(state, database, observed) })
         };
-        databases.filter(|database| !database.is_hidden()).map(assess).collect()
+        databases.into_iter().filter(|database| !database.is_hidden()).map(assess).collect()
+    }
+}
+
+/// Scans the tablets even if nobody asks, so that the first question finds a replica that is stuck.
+#[derive(Clone)]
+pub(crate) struct TabletScans(pub(crate) Context, pub(crate) Monitor);
+
+impl Duty for TabletScans {
+    type Key = ();
+
+    fn plan(&mut self, _: &State, plan: &mut Plan<'_, ()>) {
+        plan.start_every((), SCAN_INTERVAL);
+    }
+
+    async fn run(self, (): (), _: u64) -> Result<()> {
+        let state = self.0.meta.view(State::clone);
+        self.1.scan(&self.0, &state, &Vec::from_iter(state.databases.values()), Duration::ZERO).await;
+        Ok(())
     }
 }

@@ -9,12 +9,15 @@ use crate::job::verify_state::{Batch, Listing};
 use crate::job_context::{JobContext, gone, unexpected};
 use crate::verify::{request, result};
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
-use coffer_proto::ids::BackendId;
+use coffer_fe_meta::command::{EvidenceChange, Extension};
+use coffer_fe_meta::feature_version::CLAIMS;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{BackendId, DbId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::v1::{self, PackCheck};
 use coffer_repo::PackId;
-use coffer_repo::verify::{Conclusion, Examiner, Inventory, PackContents, PackDamage, Stamp, Verified};
+use coffer_repo::verify::{Conclusion, DatabaseRead, Examiner, Inventory, PackContents, PackDamage, Stamp, Verified};
 use coffer_stdx::{Error, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -41,7 +44,10 @@ impl Verifying {
         let job = verify_job(runner)?;
         self.batches.lock().await.clear();
         let repository = runner.open(Key::Inventory(from), job.spec.repository).await?;
-        let mut inventory = repository.inventory(&request::of(&job.spec), from).await?;
+        let mut inventory = match job.schedule() {
+            Some(_) => repository.inventory_of_turn(&request::of(&job.spec), from, completed_pass(&job)).await?,
+            None => repository.inventory(&request::of(&job.spec), from).await?,
+        };
         let wanted = all_backends(runner).len() * TASKS_PER_BACKEND;
         let packs = std::mem::take(&mut inventory.packs);
         let split = batches::split(packs, wanted, |pack| (pack.contents.bytes, pack.contents.blobs.len()));
@@ -81,15 +87,14 @@ impl Verifying {
         }
         let read_only =
             runner.context.meta.view(|state| state.repositories.get(&job.spec.repository).is_some_and(|r| r.read_only));
-        let verified =
-            job.completed_cycle().map(|cycle| Verified { since_ms: cycle.since_ms, committed_ms: cycle.committed_ms });
-        let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified });
+        let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified: completed_pass(&job) });
         let inventory = Arc::clone(&*self.inventory.lock().await);
         let examiner = BackendExaminer { runner, repaired: &self.repaired, job: &job, unavailable: Mutex::default() };
         let if_stored = runner.context.meta.view(|state| unrecorded::of_stored(state, &job));
         let repository = runner.open(Key::Conclude, job.spec.repository).await?;
-        let Conclusion { mut report, was_refused, .. } =
+        let Conclusion { mut report, databases, was_refused, .. } =
             repository.conclusion(&inventory, suspects, &examiner, stamp).await?;
+        crate::log::verified(&runner.context, job.id, &databases).await?;
         if read_only {
             report.warnings.push("The repository is READ ONLY, so SHOW SNAPSHOT does not show this result".to_owned());
         }
@@ -106,8 +111,24 @@ impl Verifying {
         if let Some(change) = if was_refused { runner.context.meta.view(unstored) } else { if_stored } {
             runner.context.meta.propose(change).await?;
         }
+        if let Some(change) = runner.context.meta.view(|state| read_back(state, &job, &databases)) {
+            runner.context.propose(change).await?;
+        }
         Ok(Fact::Concluded(result))
     }
+}
+
+fn completed_pass(job: &VerifyJob) -> Option<Verified> {
+    job.completed_cycle().map(|cycle| Verified { since_ms: cycle.since_ms, committed_ms: cycle.committed_ms })
+}
+
+/// The log entry that says which of this cluster's databases have been read back.
+fn read_back(state: &State, job: &VerifyJob, databases: &[DatabaseRead]) -> Option<Extension> {
+    let intact =
+        databases.iter().filter(|one| one.cluster_id == state.cluster_id && one.read_bytes > 0 && !one.is_damaged);
+    let ids = Vec::from_iter(intact.map(|one| DbId(one.database_id)));
+    (state.rules >= CLAIMS && job.spec.mode != VerifyMode::Quick && !ids.is_empty())
+        .then_some(Extension::Evidence(EvidenceChange::ReadBack(ids)))
 }
 
 fn verify_job(runner: &JobContext) -> Result<VerifyJob> {

@@ -36,7 +36,7 @@ pub use crate::compat::in_replica_locks::*;
 pub use brokers::BrokerStatus;
 pub use health::Fault;
 pub use hub::Event;
-pub use recovery::{SetAsideTablet, set_aside_tablets};
+pub use recovery::{SetAsideTablet, set_aside, set_aside_tablets};
 pub use registry::{BackendStatus, Coordinated, Presence, Replica, TabletSums};
 pub use replica_locks::CopyGuard;
 

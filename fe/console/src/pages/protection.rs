@@ -1,30 +1,29 @@
 //! A database's row of `SHOW PROC '/protection'`, as the overview and the timeline display it.
 
 use super::{drill_button, snapshot_url};
-use crate::cluster::{Row, Table};
+use crate::cluster::Row;
 use crate::console::Visit;
 use crate::layout::{self, Tone};
 use crate::{format, text};
 use maud::{Markup, html};
-use std::collections::HashMap;
 
 /// The headings of [`answers`].
 pub(super) const QUESTIONS: [&str; 3] = ["Would lose now", "Copy elsewhere", "Restore last worked"];
 
-/// Counts each database's tablets by their health.
-pub(super) const TABLETS: &str = "SHOW PROC '/cluster_health/tablet_health'";
+pub(super) fn is_unreadable(row: Row<'_>) -> bool {
+    row.number("UnreadableTablets") > Some(0)
+}
 
-/// Each database's number of tablets without a working replica, from the result of [`TABLETS`].
-pub(super) fn unreadable(tablets: &Table) -> HashMap<&str, u64> {
-    let databases = tablets.rows().filter(|row| row.number("DbId").is_some());
-    databases.filter_map(|row| Some((row.get("DbName"), row.number("UnrecoverableNum")?))).collect()
+/// The first database that has the same problems, which may be this one.
+pub(super) fn problem_group(row: Row<'_>) -> &str {
+    row.optional("SameProblemAs").unwrap_or(row.get("DbName"))
 }
 
 /// Empty unless the database has unreadable tablets and a backup.
-pub(super) fn lost_tablets_button(row: Row<'_>, unreadable: u64) -> Markup {
+pub(super) fn lost_tablets_button(row: Row<'_>) -> Markup {
     let (name, repository) = (row.get("DbName"), row.get("Repository"));
     html! {
-        @if unreadable > 0 && !repository.is_empty() {
+        @if is_unreadable(row) && !repository.is_empty() {
             (layout::link_button("/lost", &[("database", name), ("repository", repository)], "Restore lost tablets", name))
         }
     }
@@ -38,34 +37,26 @@ fn causes(row: Row<'_>) -> impl Iterator<Item = &str> {
     row.get("Cause").split(',').map(str::trim).filter(|cause| !cause.is_empty())
 }
 
-fn cause_tone(cause: &str) -> Tone {
-    match cause {
-        "DAMAGED" | "UNWRITABLE" | "STALLED" | "FAILING" | "OVERDUE" | "UNPROTECTED" => Tone::Bad,
+/// A leader of an earlier release gives no verdict, and does not report unreadable tables.
+pub(super) fn tone(row: Row<'_>) -> Tone {
+    match row.get("Verdict") {
+        "SAFE" => Tone::Good,
+        "EMPTY" => Tone::Neutral,
+        "AT_RISK" | "UNPROTECTED" => Tone::Bad,
         _ => Tone::Warning,
     }
 }
 
-/// `unreadable` is the number of the database's tablets without a working replica.
-pub(super) fn tone(row: Row<'_>, unreadable: u64) -> Tone {
-    match row.get("Status") {
-        _ if unreadable > 0 || causes(row).any(|cause| cause_tone(cause) == Tone::Bad) => Tone::Bad,
-        "OK" if is_paused(row) => Tone::Warning,
-        "OK" => Tone::Good,
-        "EMPTY" => Tone::Neutral,
-        "WARNING" | "UNKNOWN" => Tone::Warning,
-        _ => Tone::Bad,
-    }
-}
-
-pub(super) fn status(row: Row<'_>, unreadable: u64) -> Markup {
-    let tone = tone(row, unreadable);
+/// `explained_by` names a database on the same page whose row has the same problems.
+pub(super) fn status(row: Row<'_>, explained_by: Option<&str>) -> Markup {
+    let tone = tone(row);
     html! {
-        @if unreadable > 0 { (layout::badge(Tone::Bad, "CANNOT BE READ")) " " }
+        @if is_unreadable(row) { (layout::badge(tone, "CANNOT BE READ")) " " }
         // A cause says more than the status that it leads to.
-        @else if causes(row).next().is_none() || tone == Tone::Good { (layout::badge(tone, row.get("Status"))) " " }
-        @for cause in causes(row) { (layout::badge(cause_tone(cause), cause)) " " }
-        @if unreadable > 0 && !row.get("Detail").contains("no replica left") { (text::notes(&format!("Tablets without a working replica: {unreadable}"))) }
-        (text::notes(row.get("Detail")))
+        @else if causes(row).next().is_none() { (layout::badge(tone, row.get("Status"))) " " }
+        @for cause in causes(row).filter(|cause| *cause != "UNAVAILABLE") { (layout::badge(tone, cause)) " " }
+        @if let Some(other) = explained_by { (text::notes(&format!("The same problem as {other}"))) }
+        @else { (text::notes(row.get("Detail"))) }
     }
 }
 
@@ -76,18 +67,18 @@ pub(super) fn answers(visit: &Visit, row: Row<'_>) -> [Markup; 3] {
 /// What would be gone if the cluster were lost now.
 fn loss(row: Row<'_>) -> Markup {
     let (repository, label) = (row.get("Repository"), row.get("Snapshot"));
-    let is_incomplete =
-        causes(row).any(|cause| cause == "INCOMPLETE") || row.get("Detail").contains("the schedule excludes");
+    let is_incomplete = row.get("LeavesRowsOut") != "false";
     html! {
         strong {
             @match row.number("LossSeconds") {
                 Some(0) if row.optional("ArchiveRepository").is_some() && !is_incomplete => { "nothing" }
-                Some(seconds) => { "up to " span.figure { (format::duration_at_most(seconds)) } " of changes" @if is_incomplete { ", and any tables that the backups leave out" } }
+                Some(seconds) => { "up to " span.figure { (format::duration_at_most(seconds)) } " of changes" @if is_incomplete { ", and the rows that the backups leave out" } }
                 None if row.optional("LastBackup").is_none() => { "everything" }
                 None => { "unknown" }
             }
         }
         @if let Some(name) = row.optional("ArchiveRepository") { small { "continuous backup to " (text::wrap(name)) } }
+        @if let Some(age) = row.number("ArchiveCheckAge") { small { "archive checked " span.figure { (format::duration(age)) " ago" } } }
         @if let Some(age) = row.number("AgeSeconds") {
             small {
                 a href=(snapshot_url(repository, label, row.get("Timestamp"))) title={ (label) ", " (row.get("LastBackup")) } {
@@ -129,9 +120,10 @@ fn last_restore(visit: &Visit, row: Row<'_>) -> Markup {
                     ("UNKNOWN", ..) => { "unknown" }
                     (_, Some(time), _) => { "verified " (layout::time(Some(time), "")) }
                     (_, None, Some(time)) => { "partly checked " (layout::time(Some(time), "")) }
-                    (_, None, None) => { "never verified" }
+                    (_, None, None) => { "not verified yet" }
                 }
             }
+            @if row.optional("LastVerified").is_none() { small { "data last read back " (layout::time(row.optional("LastReadBack"), "never")) } }
             div.follows.buttons {
                 (drill_button(visit, repository, label, timestamp, row.get("DbName")))
                 (layout::button(visit, "/verify", &verification, "Verify", row.get("DbName")))

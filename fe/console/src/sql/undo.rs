@@ -19,9 +19,8 @@ pub(crate) fn recover(entry: Row<'_>, new_name: &str) -> Result<Vec<String>> {
     Ok(match entry.get("Type") {
         "Database" => vec![format!("RECOVER DATABASE {object} {id}{alias}")],
         "Partition" => {
-            let drop =
-                (entry.get("State") == "NAME_TAKEN").then(|| format!("ALTER TABLE {table} DROP PARTITION {object}"));
-            drop.into_iter().chain([format!("RECOVER PARTITION {object} {id} FROM {table}")]).collect()
+            let replace = if entry.get("State") == "NAME_TAKEN" { " REPLACE" } else { "" };
+            vec![format!("RECOVER PARTITION {object} {id} FROM {table}{replace}")]
         }
         _ => vec![format!("RECOVER TABLE {database}.{object} {id}{alias}")],
     })

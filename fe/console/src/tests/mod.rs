@@ -334,9 +334,9 @@ async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
     for (statement, columns, row, verdict) in [
         ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "CURRENT"], "Yes. Every"),
         ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "BEHIND"], "Standbys that are behind: d"),
-        ("SHOW PROC '/protection'", ["Status", "Cause"], ["WARNING", "STALLED,INCOMPLETE"], "No. At risk: 1 of 1"),
-        ("SHOW PROC '/protection'", ["Status", "Cause"], ["WARNING", "CANCELLED"], "Check 1 of 1"),
-        ("SHOW PROC '/protection'", ["Status", "Cause"], ["OK", "PAUSED"], "Check 1 of 1"),
+        ("SHOW PROC '/protection'", ["Verdict", "Cause"], ["AT_RISK", "STALLED,INCOMPLETE"], "No. At risk: 1 of 1"),
+        ("SHOW PROC '/protection'", ["Verdict", "Cause"], ["CHECK", "CANCELLED"], "Check 1 of 1"),
+        ("SHOW PROC '/protection'", ["Verdict", "Cause"], ["", ""], "Check 1 of 1"),
         ("SHOW PROC '/jobs/list", ["Kind", "Activity"], ["RESTORE", "STALLED"], "No. Something is stalled"),
         ("SHOW BACKUP SCHEDULES", ["State", "LastError"], ["ACTIVE", "retention: denied"], "No. Something is stalled"),
         ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "Repositories with an error: r"),
@@ -344,7 +344,7 @@ async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
         ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "FAILING"], "Notifications that do not arrive: n"),
     ] {
         let browser = Browser::logged_in("root").await;
-        browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Status"], vec![["d", "OK"]]);
+        browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Verdict"], vec![["d", "SAFE"]]);
         browser.cluster.answer(statement, columns, vec![row]);
         let text = browser.get("/").await.text;
         assert!(text.contains(verdict) && text.contains("Yes.") == verdict.starts_with("Yes."), "{verdict}: {text}");
@@ -354,39 +354,47 @@ async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
 #[tokio::test]
 async fn yes_needs_readable_tables_and_says_what_it_does_not_know() {
     let browser = Browser::logged_in("root").await;
-    let columns = ["DbName", "Status", "Repository", "LastBackup", "LastVerified", "LastPassedDrill", "CopyRepository"];
-    let rows = vec![["a", "OK", "r", "1", "1", "1", "far"], ["b", "OK", "r", "1", "", "", ""]];
+    let columns =
+        ["DbName", "Verdict", "Repository", "LastBackup", "LastReadBack", "LastPassedDrill", "CopyRepository"];
+    let rows = vec![["a", "SAFE", "r", "1", "1", "1", "far"], ["b", "SAFE", "r", "1", "", "", ""]];
     browser.cluster.answer("SHOW PROC '/protection'", columns, rows);
     let text = browser.get("/").await.text;
-    for expected in ["Yes.", "never verified: b<", "never tested by a drill: b<", "second repository: b<"] {
+    for expected in ["Yes.", "verification or drill: b<", "never tested by a drill: b<", "second repository: b<"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
-    let rows = vec![["1", "a", "0"], ["2", "b", "3"], ["Total", "2", "3"]];
-    browser.cluster.answer("SHOW PROC '/cluster_health", ["DbId", "DbName", "UnrecoverableNum"], rows);
+    let rows = vec![["a", "SAFE", "r", "0"], ["b", "AT_RISK", "r", "3"]];
+    browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Verdict", "Repository", "UnreadableTablets"], rows);
     let text = browser.get("/").await.text;
     assert!(text.contains("No. At risk: 1 of 2") && text.contains("cannot be read: b<"), "{text}");
     assert!(text.contains("Restore lost tablets: b") && !text.contains("Restore lost tablets: a"));
-    *browser.cluster.failing.lock().unwrap() = Some("tablet_health");
-    let text = browser.get("/").await.text;
-    assert!(!text.contains("Yes.") && text.contains("cannot be read: unknown"), "{text}");
+}
+
+#[tokio::test]
+async fn a_problem_of_many_databases_is_described_once_on_each_page() {
+    let browser = Browser::logged_in("root").await;
+    let rows = vec![["a", "key revoked", ""], ["b", "key revoked", "a"], ["bb", "key revoked", "a"]];
+    browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Detail", "SameProblemAs"], rows);
+    for page in ["/", "/?find=b"] {
+        assert_eq!(browser.get(page).await.text.matches("key revoked").count(), 1, "{page}");
+    }
 }
 
 #[tokio::test]
 async fn nothing_would_be_lost_only_with_a_current_archive_of_everything() {
     for (row, answer) in [
-        (["1", "0", "r", ""], "nothing"),
-        (["1", "0", "r", "INCOMPLETE"], "up to"),
-        (["1", "0", "", ""], "up to"),
+        (["1", "0", "r", "false"], "nothing"),
+        (["1", "0", "r", "true"], "up to"),
+        (["1", "0", "", "false"], "up to"),
         (["1", "7", "r", ""], "up to <span class=\"figure\">7 s"),
         (["1", "119", "", ""], "up to <span class=\"figure\">2 min"),
         (["1", "250000", "", ""], "up to <span class=\"figure\">3 days"),
-        (["1", "", "", "DAMAGED"], "unknown"),
-        (["", "", "", "UNPROTECTED"], "everything"),
+        (["1", "", "", ""], "unknown"),
+        (["", "", "", ""], "everything"),
     ] {
         let browser = Browser::logged_in("root").await;
         browser.cluster.answer(
             "SHOW PROC '/protection'",
-            ["LastBackup", "LossSeconds", "ArchiveRepository", "Cause"],
+            ["LastBackup", "LossSeconds", "ArchiveRepository", "LeavesRowsOut"],
             vec![row],
         );
         let text = browser.get("/").await.text;

@@ -42,14 +42,14 @@ async fn a_slow_statement_runs_once_while_the_page_keeps_answering() {
 async fn a_large_cluster_s_verdict_is_never_older_than_a_minute() {
     let browser = Browser::logged_in("root").await;
     browser.cluster.answer("SHOW DATABASES", ["Database"], vec![["d"]; 1_000]);
-    browser.cluster.answer("SHOW PROC '/protection'", ["Status"], vec![["OK"]]);
+    browser.cluster.answer("SHOW PROC '/protection'", ["Verdict"], vec![["SAFE"]]);
     *browser.cluster.slow.lock().unwrap() = Some("SHOW PROC '/protection'");
     assert!(follow(&browser, "/").await.0.contains("Yes."));
     let (text, requests) = follow(&browser, "/").await;
     assert!(requests == 1 && text.contains("Yes.") && text.contains("As of 10 s ago"), "{text}");
     advance(Duration::from_secs(70)).await;
     tokio::task::yield_now().await;
-    browser.cluster.answer("SHOW PROC '/protection'", ["Status"], vec![["DAMAGED"]]);
+    browser.cluster.answer("SHOW PROC '/protection'", ["Verdict"], vec![["AT_RISK"]]);
     assert!(follow(&browser, "/").await.0.contains("No. At risk"));
 }
 

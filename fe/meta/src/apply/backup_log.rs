@@ -1,18 +1,21 @@
 //! Queues the entries of the repositories' logs. A job's entry comes from the log entry that ends it, so none is lost.
 
-use super::notification;
-use crate::catalog::backup_log::{Entry, kind, outcome};
+use super::{notification, repository};
+use crate::catalog::backup_log::{Entry, Outbox, drop_key, kind, outcome};
 use crate::catalog::database::LOST_PARTITIONS;
 use crate::catalog::job::JobError;
 use crate::catalog::verify::{Share, VerifyMode};
 use crate::command::LogChange;
 use crate::error::ErrorKind;
-use crate::feature_version::LOSSES;
+use crate::feature_version::{CLAIMS, LOSSES};
 use crate::job_summary::{JobSummary, Kind};
 use crate::limits::{MAX_LOG_DETAIL_CHARS, MAX_PENDING_LOG_ENTRIES};
 use crate::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
 use std::collections::BTreeSet;
+
+/// Older entries of DROP REPOSITORY are only in the repositories.
+const MAX_DROPPED_REPOSITORIES: usize = 100;
 
 pub(super) fn change(state: &mut State, change: &LogChange, now_ms: u64) {
     let log = &mut state.resilience.backup_log;
@@ -31,6 +34,20 @@ pub(super) fn change(state: &mut State, change: &LogChange, now_ms: u64) {
                 );
             }
         }
+        LogChange::Verified { job, databases } => {
+            remember(state, *job, Entry { databases: Some(databases.clone()), ..Entry::default() })
+        }
+        LogChange::LockPolicy { repository, adopted, shortfall, is_off } => {
+            repository::change_lock(state, *repository, |lock| {
+                (lock.adopted, lock.shortfall) = (*adopted, shortfall.clone());
+                if *is_off {
+                    lock.unlocked.clear();
+                }
+            })
+        }
+        LogChange::Locked { repository, db, problem } => {
+            repository::change_lock(state, *repository, |lock| lock.unlocked.set(*db, problem.clone()))
+        }
         LogChange::Stored { repository, through, dropped } => {
             let Some(mut outbox) = log.outboxes.remove(repository) else { return };
             outbox.entries.retain(|id, _| id > through);
@@ -41,35 +58,102 @@ pub(super) fn change(state: &mut State, change: &LogChange, now_ms: u64) {
 }
 
 /// Queues `entry` for those of the repositories that are writable. A full outbox loses the oldest entry that no person caused.
-pub(super) fn append(state: &mut State, repositories: impl IntoIterator<Item = RepositoryId>, mut entry: Entry) {
+pub(super) fn append(state: &mut State, repositories: impl IntoIterator<Item = RepositoryId>, entry: Entry) {
     if state.rules < LOSSES {
         return;
     }
-    entry.detail = entry.detail.chars().take(MAX_LOG_DETAIL_CHARS).collect();
+    let entry = numbered(state, entry);
     if entry.weakens {
         notification::weakened(state, &entry);
     }
     let log = &mut state.resilience.backup_log;
-    log.sequence += 1;
-    entry.id = log.sequence;
+
     for id in BTreeSet::from_iter(repositories) {
         if state.repositories.get(&id).is_none_or(|repository| repository.read_only) {
             continue;
         }
-        let outbox = log.outboxes.get_or_default(id);
-        outbox.entries.insert(entry.id, entry.clone());
-        if outbox.entries.len() > MAX_PENDING_LOG_ENTRIES {
-            let routine = outbox.entries.values().find(|queued| queued.user.is_empty());
-            let oldest = routine.or_else(|| outbox.entries.values().next()).map_or(0, |queued| queued.id);
-            outbox.entries.remove(&oldest);
-            outbox.dropped += 1;
-        }
+        push(log.outboxes.get_or_default(id), &entry);
     }
 }
 
-/// Call after a job changed state. Logs its end, unless it is a restore.
+fn push(outbox: &mut Outbox, entry: &Entry) {
+    outbox.entries.insert(entry.id, entry.clone());
+    if outbox.entries.len() > MAX_PENDING_LOG_ENTRIES {
+        let routine = outbox.entries.values().find(|queued| queued.user.is_empty());
+        let oldest = routine.or_else(|| outbox.entries.values().next()).map_or(0, |queued| queued.id);
+        outbox.entries.remove(&oldest);
+        outbox.dropped += 1;
+    }
+}
+
+/// Queues an entry that its own repository cannot take for all writable ones, or else for the next one that is created.
+fn pass_on(state: &mut State, entry: &Entry) {
+    let writable = Vec::from_iter(state.repositories.values().filter(|one| !one.read_only).map(|one| one.id));
+    let log = &mut state.resilience.backup_log;
+    if writable.is_empty() {
+        push(log.unassigned.get_or_insert_default(), entry);
+    }
+    writable.into_iter().for_each(|id| push(log.outboxes.get_or_default(id), entry));
+}
+
+pub(super) fn writable_repository_created(state: &mut State, id: RepositoryId) {
+    let log = &mut state.resilience.backup_log;
+    log.outboxes.set(id, log.unassigned.take());
+}
+
+/// Passes on the entries that the repository has not taken, and that of the drop.
+pub(super) fn repository_dropped(state: &mut State, id: RepositoryId) {
+    let waiting = state.resilience.backup_log.outboxes.remove(&id);
+    if state.rules < CLAIMS {
+        return;
+    }
+    waiting.iter().flat_map(|outbox| outbox.entries.values()).for_each(|entry| pass_on(state, entry));
+    let Some((_, entry)) = state.resilience.backup_log.unfinished.remove(&drop_key(id)) else { return };
+    let entry = numbered(state, entry);
+    pass_on(state, &entry);
+    let dropped = &mut state.resilience.backup_log.dropped_repositories;
+    dropped.insert(entry.id, entry);
+    if let Some(oldest) = dropped.keys().nth_back(MAX_DROPPED_REPOSITORIES).copied() {
+        dropped.remove(&oldest);
+    }
+}
+
+fn numbered(state: &mut State, entry: Entry) -> Entry {
+    state.resilience.backup_log.sequence += 1;
+    let detail = entry.detail.chars().take(MAX_LOG_DETAIL_CHARS).collect();
+    Entry { id: state.resilience.backup_log.sequence, detail, ..entry }
+}
+
+pub(super) fn restore_created(state: &mut State, job: JobId, user: &str) {
+    if state.rules >= CLAIMS {
+        remember(state, job, Entry { user: user.to_owned(), ..Entry::default() });
+    }
+}
+
+/// Keeps part of a job's entry until the job ends.
+fn remember(state: &mut State, job: JobId, part: Entry) {
+    let mut running = std::mem::take(&mut state.resilience.backup_log.running);
+    running.insert(job, part);
+    running.retain(|id, _| state.job(*id).is_some_and(|job| job.is_active()));
+    state.resilience.backup_log.running = running;
+}
+
+/// A drill has its own entry. A standby restores at every interval, and its entries would crowd out all others.
+fn is_logged(state: &State, job: &JobSummary<'_>) -> bool {
+    let Some(restore) = state.restores.get(&job.id) else { return true };
+    let source = state.repositories.get(&restore.repository);
+    state.rules >= CLAIMS
+        && job.parent.is_none()
+        && source.is_some_and(|one| !(one.read_only && restore.options.mirror))
+}
+
+/// Call after a job changed state. Logs its end.
 pub(super) fn after_job_step(state: &mut State, id: JobId) {
-    let Some(job) = state.job_summary(id).filter(|job| !job.is_active && job.kind != Kind::Restore) else { return };
+    if state.job_summary(id).is_none_or(|job| job.is_active) {
+        return;
+    }
+    let Entry { user, databases, .. } = state.resilience.backup_log.running.remove(&id).unwrap_or_default();
+    let Some(job) = state.job_summary(id).filter(|job| is_logged(state, job)) else { return };
     let drilled = state.resilience.drills.get(&id).and_then(|drill| state.databases.get(&drill.db?));
     let is_incomplete = state
         .backups
@@ -85,6 +169,8 @@ pub(super) fn after_job_step(state: &mut State, id: JobId) {
         at_ms: job.finished_ms,
         outcome: outcome.to_owned(),
         job: Some(id),
+        user,
+        databases: databases.filter(|_| job.error.is_none()),
         database: job
             .database
             .map(|(_, name)| name)
@@ -96,6 +182,10 @@ pub(super) fn after_job_step(state: &mut State, id: JobId) {
         detail,
         ..Entry::new(&job.kind.name().to_uppercase(), job.repository.1)
     };
+    if job.kind == Kind::Restore && state.repositories.get(&job.repository.0).is_some_and(|one| one.read_only) {
+        let entry = numbered(state, entry);
+        return pass_on(state, &entry);
+    }
     let repositories: Vec<RepositoryId> = job.repositories().collect();
     append(state, repositories, entry);
 }
@@ -119,6 +209,11 @@ fn work_done(state: &State, job: &JobSummary<'_>) -> Option<String> {
                 backup.bytes,
                 backup.new_bytes()
             )
+        }
+        Kind::Restore => {
+            let restore = state.restores.get(&job.id)?;
+            let tables = Vec::from_iter(restore.targets.iter().map(|target| target.table.name.as_str()));
+            format!("{} bytes into {} table(s): {}", restore.bytes, tables.len(), tables.join(", "))
         }
         Kind::Copy => {
             let result = state.resilience.copies.get(&job.id)?.result.as_ref()?;

@@ -121,6 +121,9 @@ pub(super) fn create_repository(state: &mut State, new: &NewRepository) -> Resul
         limits: new.limits,
     };
     state.repositories.insert(id, repository);
+    if !new.read_only {
+        super::backup_log::writable_repository_created(state, id);
+    }
     Ok(Outcome::Created(id.0))
 }
 
@@ -143,7 +146,8 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     }
     state.repositories.remove(&repository);
     state.repository_health.remove(&repository);
-    state.resilience.backup_log.outboxes.set(repository, None);
+    super::backup_log::repository_dropped(state, repository);
+    state.resilience.locks.remove(&repository);
     state.resilience.drilled.values_mut().for_each(|records| _ = records.remove(&repository));
     state.unrecorded_damage.remove(&repository);
     Ok(Outcome::Done)

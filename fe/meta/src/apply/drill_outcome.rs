@@ -4,6 +4,7 @@ use crate::catalog::drill::Drill;
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
+use crate::feature_version;
 use crate::state::State;
 
 pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
@@ -12,9 +13,14 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
     let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
     let at_ms = job.times.finished;
     record.scheduled_ms = drill.schedule.as_ref().map(|_| at_ms).or(record.scheduled_ms);
+    record.cancelled = None;
     let problem = match (drill.damage.first(), &job.error) {
         (Some(fault), _) => format!("{}: {}", fault.object, fault.problem),
-        (None, Some(error)) if error.kind == ErrorKind::Cancelled.name() => return,
+        (None, Some(error)) if error.kind == ErrorKind::Cancelled.name() => {
+            let failure = Failure::new(&format!("job {}: {}", job.id, error.message), at_ms);
+            record.cancelled = Some(failure).filter(|_| state.rules >= feature_version::CLAIMS);
+            return;
+        }
         (None, Some(error)) => error.message.clone(),
         (None, None) => {
             let recovery_ms =

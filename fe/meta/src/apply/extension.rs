@@ -1,8 +1,8 @@
 //! Passes each [`Extension`] and [`UndoChange`] to its subject.
 
 use super::{
-    archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, global, journal, lost_tablets,
-    recycled_rows, restore,
+    archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, journal,
+    lost_tablets, recover, recycled_rows, restore, set_aside,
 };
 use crate::catalog::schedule::Failure;
 use crate::command::{Extension, LostChange, Outcome, UndoChange};
@@ -33,7 +33,9 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
         Extension::ArchiveCopy { schedule, target, db, step } => {
             archive_copy::step(state, schedule, target, *db, step, now_ms)
         }
+        Extension::Evidence(change) => evidence::change(state, change, now_ms),
         Extension::Log(change) => backup_log::change(state, change, now_ms),
+        Extension::SetAside(change) => set_aside::change(state, change)?,
         Extension::Lost(change) => return lost(state, change, now_ms),
     }
     Ok(Outcome::Done)
@@ -60,6 +62,9 @@ pub(super) fn undo(state: &mut State, change: &UndoChange) -> Result<Outcome> {
     match change {
         UndoChange::Truncate { db, table, partitions, now_ms } => {
             recycled_rows::truncate(state, *db, *table, partitions, *now_ms)?;
+        }
+        UndoChange::SwapPartition { db, table, partition, now_ms } => {
+            recover::swap_partition(state, *db, *table, *partition, *now_ms)?;
         }
         UndoChange::CommitOverwrite(rewrite) => return recycled_rows::commit_overwrite(state, rewrite),
         // `journal::observe` does the work.

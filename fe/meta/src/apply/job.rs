@@ -3,6 +3,7 @@
 //! A job keeps its copy of its tables until it is cleaned up, which stops backends from deleting their tablets.
 
 use super::job_condition::give_way;
+use crate::catalog::database::COUNTS_AS_WHOLE;
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::table::Table;
 use crate::catalog::verify::VerifyState;
@@ -132,6 +133,19 @@ fn pinned_tables(
         tables.push(pinned);
     }
     Ok(tables)
+}
+
+/// Tells RESTORE ALL DATABASES, even without a global snapshot, that this scheduled backup supersedes earlier archives.
+pub(super) fn mark_if_only_excluding(state: &mut State, schedule: &str, id: JobId) {
+    let excludes = state.schedules.get(&schedule.to_owned()).is_some_and(|schedule| schedule.spec.selection.exclude);
+    let Some(job) = state.backups.get(&id).filter(|_| excludes && state.rules >= feature_version::CLAIMS) else {
+        return;
+    };
+    let is_archived =
+        state.archives_in(job.repository).any(|(db, schedule, _)| db == job.db && schedule.spec.is_continuous());
+    if let Some(job) = state.backups.get_mut(&id).filter(|_| !is_archived) {
+        job.db_properties.insert(COUNTS_AS_WHOLE.to_owned(), true.to_string());
+    }
 }
 
 pub(super) fn advance_backup(

@@ -7,6 +7,7 @@ use crate::catalog::lost_tablets::{Rebuild, Replaced};
 use crate::catalog::table::{Partition, Tablet};
 use crate::catalog::transaction::TransactionState;
 use crate::error::{Error, Result};
+use crate::feature_version::CLAIMS;
 use crate::limits::MAX_REPLACED_TABLETS;
 use crate::state::State;
 use coffer_proto::ids::{BackendId, DbId, JobId, TabletId};
@@ -91,6 +92,8 @@ pub(super) fn switch(state: &mut State, job: &RestoreJob, planned: &[Rebuild], n
     check(state, job.db, &rebuilds)?;
     let mut homes: BTreeMap<TabletId, Vec<BackendId>> =
         job.restored_tablets().map(|(source, _, tablet)| (source, job.replicas(tablet))).collect();
+    let versions: BTreeMap<TabletId, u64> =
+        job.restored_tablets().map(|(source, partition, _)| (source, partition.visible_version)).collect();
     let lost = &mut state.resilience.lost;
     lost.tablets
         .get_mut(&job.db)
@@ -104,9 +107,10 @@ pub(super) fn switch(state: &mut State, job: &RestoreJob, planned: &[Rebuild], n
             *tablet = Tablet { id: rebuild.new_id, replicas };
         }
         if !rebuild.is_exact {
+            let restored_version = versions.get(&rebuild.source).copied().filter(|_| state.rules >= CLAIMS);
             lost.replaced.insert(
                 rebuild.tablet,
-                Replaced { db: job.db, table: table.name.clone(), job: job.id, returned: None },
+                Replaced { db: job.db, table: table.name.clone(), job: job.id, returned: None, restored_version },
             );
         }
     }
@@ -180,6 +184,9 @@ pub(super) fn set_aside(state: &mut State, backend: BackendId, tablets: &[Tablet
             replaced.returned = Some((backend, now_ms));
             *counts.entry((replaced.db, replaced.job)).or_default() += 1;
         }
+    }
+    if state.rules >= CLAIMS {
+        state.resilience.lost.set_aside.unlisted.get_or_default(backend).extend(tablets);
     }
     for ((db, job), count) in counts {
         let text = format!(

@@ -18,6 +18,7 @@ mod copy;
 mod decommission;
 mod drill;
 mod drill_outcome;
+mod evidence;
 mod extension;
 #[cfg(test)]
 mod fixtures;
@@ -39,6 +40,7 @@ mod repository;
 mod restore;
 mod schedule;
 mod schedule_move;
+mod set_aside;
 mod standby;
 mod transaction;
 mod verify;
@@ -60,7 +62,9 @@ pub use journal::needs_stamp;
 pub use recovery::begin_epoch;
 
 pub fn apply(state: &mut State, command: &Command) -> Outcome {
-    journal::observe(state, command, None, change).unwrap_or_else(Outcome::from)
+    let outcome = journal::observe(state, command, None, change).unwrap_or_else(Outcome::from);
+    set_aside::after_command(state);
+    outcome
 }
 
 /// Apply a command at most once per request id; a duplicate gets the recorded outcome.
@@ -160,6 +164,9 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
 fn stamped(state: &mut State, command: &Command, author: &Author, now_ms: u64) -> Result<Outcome> {
     let before = policy::Before::of(state, command);
     let outcome = journal::observe(state, command, Some((now_ms, author)), change)?;
+    if let (Command::CreateRestore(_), Outcome::Created(job)) = (command, &outcome) {
+        backup_log::restore_created(state, JobId(*job), &author.user);
+    }
     before.into_iter().for_each(|before| before.log(state, command, &author.user, now_ms));
     Ok(outcome)
 }
@@ -216,6 +223,7 @@ fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, n
     let outcome = restore::advance(state, job, from, to, now_ms)?;
     job_condition::after_step(state, job);
     notification::after_job_step(state, job);
+    backup_log::after_job_step(state, job);
     if to == RestoreStep::Committing && !state.resilience.lost.rebuilds.contains_key(&job) {
         standby::after_switch(state, job, now_ms);
     }

@@ -184,6 +184,17 @@ pub(super) fn shrunk(state: &mut State, id: JobId, news: &str) {
     publish(state, &event);
 }
 
+/// Announces that a scheduled database has been dropped, or has lost its last table, since the snapshot `label`.
+pub(super) fn vanished(state: &mut State, schedule: &String, database: &str, label: String, now_ms: u64) {
+    let Some(spec) = state.schedules.get(schedule).map(|found| &found.spec) else { return };
+    let what = if state.find_database(database).is_some() { "lost all its tables" } else { "was dropped" };
+    let text = format!("Database {database} has shrunk: after snapshot {label}, it {what}");
+    let repository = state.repositories.get(&spec.repository).map(|found| found.name.clone());
+    let subject =
+        Subject { repository, schedule: Some(spec.name.clone()), label: Some(label), ..of_database(database) };
+    publish(state, &Event::new(EventKind::Shrunk, now_ms, &text, subject));
+}
+
 /// Announces a log entry that reduces what can be restored.
 pub(super) fn weakened(state: &mut State, entry: &Entry) {
     let Entry { user, label, repository, schedule, detail, .. } = entry;

@@ -4,7 +4,7 @@ use super::catalog::{
     check_name_not_restoring, check_not_restoring, known_database, known_database_mut, known_table, known_table_mut,
 };
 use super::partition::{duplicate, set_table_name};
-use super::recycle_bin::{inherit_auto_increment, put, unpublished_partitions};
+use super::recycle_bin::{inherit_auto_increment, put, unpublished_loads_error, unpublished_partitions};
 use super::{legacy, transaction, view};
 use crate::catalog::database::Database;
 use crate::catalog::recycle_bin::Dropped;
@@ -15,7 +15,7 @@ use crate::definition::NewTexts;
 use crate::error::{self, Error, Result};
 use crate::state::State;
 use crate::{feature_version, limits};
-use coffer_proto::ids::{DbId, TableId};
+use coffer_proto::ids::{DbId, PartitionId, TableId};
 
 pub(super) fn recover(
     state: &mut State,
@@ -56,6 +56,25 @@ pub(super) fn recover(
     transaction::reopen_for_recovered(state, &behind);
     views.into_iter().for_each(|views| view::write_texts(state, views));
     Ok(Outcome::Done)
+}
+
+/// Recovers a partition, and moves the one that has its name to the recycle bin. Does both or neither.
+pub(super) fn swap_partition(state: &mut State, db: DbId, table: TableId, id: PartitionId, now_ms: u64) -> Result<()> {
+    let known = known_table(state, db, table)?;
+    let current = state.bin.get(&id.0).and_then(|entry| known.partition(entry.what.name()));
+    let Some(partition) = current.filter(|_| !known.partition_columns.is_empty()).cloned() else {
+        return recover(state, id.0, None, None, now_ms).map(drop);
+    };
+    if !partition.is_settled() {
+        return Err(unpublished_loads_error("partition", &partition.name));
+    }
+    let mut next = state.clone();
+    known_table_mut(&mut next, db, table)?.partitions.remove(&partition.id);
+    // Recover first, so that the limit on same-named entries cannot evict the wanted one.
+    recover(&mut next, id.0, None, None, now_ms)?;
+    put(&mut next, Dropped::Partition { db, table, partition }, now_ms);
+    *state = next;
+    Ok(())
 }
 
 /// Refuses to recover what an INSERT OVERWRITE replaced before the backends have made that copy.

@@ -1,10 +1,13 @@
 //! Applies changes to repositories and to transfer rate limits.
 
+use crate::catalog::cluster::RepositoryLock;
+use crate::catalog::copy::GLOBAL_DB;
 use crate::catalog::rate::{RateChange, RateLimits};
 use crate::command::{AlteredRepository, Outcome};
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::state::State;
+use coffer_proto::ids::RepositoryId;
 
 /// Merge the properties and rate limits of `change` into a repository. An empty value removes a property.
 pub(super) fn alter(state: &mut State, change: &AlteredRepository) -> Result<Outcome> {
@@ -25,6 +28,14 @@ pub(super) fn alter(state: &mut State, change: &AlteredRepository) -> Result<Out
         repository.limits = Some(change.limits.applied_to(repository.limits.unwrap_or_default()));
     }
     Ok(Outcome::Done)
+}
+
+pub(super) fn change_lock(state: &mut State, id: RepositoryId, change: impl FnOnce(&mut RepositoryLock)) {
+    let mut lock = state.resilience.locks.remove(&id).unwrap_or_default();
+    change(&mut lock);
+    lock.unlocked.retain(|db, _| *db == GLOBAL_DB || state.databases.contains_key(db));
+    let is_needed = lock != RepositoryLock::default() && state.repositories.contains_key(&id);
+    state.resilience.locks.set(id, is_needed.then_some(lock));
 }
 
 /// Change the rate limits of the brokers at `addresses` in group `name`, or of the whole group if none is listed.

@@ -3,7 +3,7 @@
 use super::job::create_backup;
 use super::{archive, backup_log, cluster_recovery, copy, lost_tablets, notification, schedule_move};
 use crate::catalog::job::{BackupState, ScheduledRun};
-use crate::catalog::ledger::Ledger;
+use crate::catalog::ledger::{EarlierTiming, Ledger, MAX_EARLIER_TIMINGS};
 use crate::catalog::schedule::{
     Failure, GLOBAL, REPOSITORY, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing,
 };
@@ -27,7 +27,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
         }
         ScheduleChange::Pause => pause(revise(state, id)?),
         ScheduleChange::Resume => resume(state, id, now_ms)?,
-        ScheduleChange::Run => queue(state, id)?,
+        ScheduleChange::Run => queue(state, id, now_ms)?,
         ScheduleChange::Drop => {
             state.schedules.retain(|key, _| key != id);
             state.ledgers.retain(|key, _| key != id);
@@ -45,7 +45,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             }
             revise(state, id)?.cursor_ms = now_ms;
             if *fire {
-                queue(state, id)?;
+                queue(state, id, now_ms)?;
             }
         }
         ScheduleChange::Start { ticket, backup } => return start(state, id, *ticket, backup),
@@ -97,15 +97,27 @@ fn change_definition(
     let changes_policy = properties
         .iter()
         .any(|(key, value)| key.starts_with("keep_") && old.get(key).map_or("", String::as_str) != value);
+    let earlier = timing_until(schedule, now_ms);
     alter(schedule, timing, &properties, now_ms);
+    if earlier != timing_until(schedule, now_ms) && state.rules >= feature_version::CLAIMS {
+        with_ledger(state, id, |Ledger { earlier_timings: all, .. }| {
+            all.push(earlier);
+            all.drain(..all.len().saturating_sub(MAX_EARLIER_TIMINGS));
+        });
+    }
     copy::follow_schedule(state, &key, now_ms);
     if destination.is_some() && !is_paused {
-        queue(state, id)?;
+        queue(state, id, now_ms)?;
     } else if destination.is_none() && changes_policy && state.rules >= feature_version::UNATTENDED {
         with_ledger(state, id, |ledger| ledger.late_retention = true);
         request_retention(state, id)?;
     }
     Ok(())
+}
+
+fn timing_until(Schedule { spec, origin_ms, .. }: &Schedule, until_ms: u64) -> EarlierTiming {
+    let zone = spec.properties.get(TIME_ZONE).map_or("UTC", String::as_str).to_owned();
+    EarlierTiming { timing: spec.timing.clone(), zone, origin_ms: *origin_ms, until_ms }
 }
 
 fn resume(state: &mut State, id: &str, now_ms: u64) -> Result<()> {
@@ -300,7 +312,8 @@ fn alter(schedule: &mut Schedule, timing: Option<&Timing>, properties: &BTreeMap
 }
 
 /// Queue a run for each database that has none queued, and forget databases that the schedule no longer covers.
-fn queue(state: &mut State, id: &str) -> Result<()> {
+fn queue(state: &mut State, id: &str, now_ms: u64) -> Result<()> {
+    announce_vanished(state, &id.to_owned(), now_ms);
     let only = known(state, id)?.spec.database.clone();
     let names: BTreeSet<String> = match only {
         Some(name) => BTreeSet::from([name]),
@@ -318,6 +331,21 @@ fn queue(state: &mut State, id: &str) -> Result<()> {
     Ok(())
 }
 
+/// Sends `shrunk`, once, for each database that had tables at its last backup and has none now. It gets no backup that
+/// could find the loss.
+fn announce_vanished(state: &mut State, id: &String, now_ms: u64) {
+    let found = state.schedules.get(id).zip(state.ledgers.get_mut(id));
+    let Some((schedule, ledger)) = found.filter(|_| state.rules >= feature_version::CLAIMS) else { return };
+    let filled = BTreeSet::from_iter(state.databases.values().filter(|db| !db.tables.is_empty()).map(|db| &db.name));
+    let (announced, mut news) = (std::mem::take(&mut ledger.vanished), Vec::new());
+    for (name, target) in schedule.targets.iter().filter(|(name, _)| !filled.contains(name)) {
+        let Some(Success { had_tables: true, label, .. }) = &target.success else { continue };
+        ledger.vanished.insert(label.clone());
+        news.extend((!announced.contains(label)).then(|| (name.clone(), label.clone())));
+    }
+    news.into_iter().for_each(|(database, label)| notification::vanished(state, id, &database, label, now_ms));
+}
+
 fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result<Outcome> {
     let database = state.databases.get(&backup.db).ok_or_else(stale)?.name.clone();
     queued(known(state, id)?, &database, ticket)?;
@@ -325,6 +353,7 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
         return Err(Error::bug("a new backup job has no id"));
     };
     lost_tablets::leave_out(state, JobId(job));
+    super::job::mark_if_only_excluding(state, id, JobId(job));
     let may_skip = state.rules >= feature_version::RECOVERY_POINTS;
     let schedule = known(state, id)?;
     // An unclaimed global snapshot may have the next number, and retention passes tell runs apart by their numbers.

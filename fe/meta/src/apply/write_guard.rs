@@ -60,7 +60,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         Command::DropDatabase { db }
         | Command::DropTable { db, .. }
         | Command::Truncate { db, .. }
-        | Command::Undo(UndoChange::Truncate { db, .. })
+        | Command::Undo(UndoChange::Truncate { db, .. } | UndoChange::SwapPartition { db, .. })
         | Command::SetProperties { db, .. }
         | Command::BeginTransaction { db, .. } => Some(*db),
         Command::Write(Write::CreateTableAs { table, .. }) => Some(table.db),

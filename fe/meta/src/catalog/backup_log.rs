@@ -3,11 +3,14 @@
 use crate::catalog::map::Map;
 use coffer_proto::ids::{JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The values of [`Entry::kind`]. A reader must accept others.
 pub mod kind {
     pub const BACKUP: &str = "BACKUP";
     pub const COPY: &str = "COPY";
+    pub const RESTORE: &str = "RESTORE";
+    pub const DROP_REPOSITORY: &str = "DROP_REPOSITORY";
     pub const DROP: &str = "DROP";
     pub const EXPIRE: &str = "EXPIRE";
     pub const PRUNE: &str = "PRUNE";
@@ -51,6 +54,30 @@ pub struct Entry {
     pub detail: String,
     /// Whether a person has reduced what can be restored, now or in future.
     pub weakens: bool,
+    /// The databases that a verification read, each with its outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub databases: Option<BTreeMap<String, String>>,
+    /// Of a DROP REPOSITORY.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped_log: Option<Box<DroppedLog>>,
+}
+
+/// Identifies a dropped repository, and says which part of its log no other repository had.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DroppedLog {
+    pub location: String,
+    pub remote_name: String,
+    /// When the repository was created in the storage; `None` if it could not be read.
+    pub created_ms: Option<u64>,
+    /// The first and the last time.
+    pub missing_ms: Option<(u64, u64)>,
+}
+
+/// The key in [`BackupLog::unfinished`] of the entry that DROP REPOSITORY logs when it is applied.
+pub fn drop_key(repository: RepositoryId) -> String {
+    format!("repository-{repository}")
 }
 
 impl Entry {
@@ -69,11 +96,20 @@ pub struct BackupLog {
     pub outboxes: Map<RepositoryId, Outbox>,
     /// The deletions that have begun, each under a random key.
     pub unfinished: Map<String, (RepositoryId, Entry)>,
+    /// The user and the databases for the entries of running jobs. This and the following are empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) running: Map<JobId, Entry>,
+    /// The entries that wait for a writable repository to be created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unassigned: Option<Outbox>,
+    /// The newest entries of DROP REPOSITORY, by id.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub dropped_repositories: Map<u64, Entry>,
 }
 
 impl BackupLog {
     pub(crate) fn is_unused(&self) -> bool {
-        self.sequence == 0 && self.unfinished.is_empty()
+        self.sequence == 0 && self.unfinished.is_empty() && self.running.is_empty()
     }
 }
 

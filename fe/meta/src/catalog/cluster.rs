@@ -1,8 +1,9 @@
 //! The cluster's frontends, backends, brokers and repositories.
 
 pub use crate::account::User;
+use crate::catalog::map::Map;
 use crate::catalog::rate::RateLimits;
-use coffer_proto::ids::{BackendId, RepositoryId};
+use coffer_proto::ids::{BackendId, DbId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -95,4 +96,16 @@ pub enum Access {
     S3,
     Hdfs,
     Local,
+}
+
+/// What this cluster last found of a repository's Object Lock policy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RepositoryLock {
+    /// The lock that applies without properties: its period in milliseconds, and whether it has compliance mode.
+    pub adopted: Option<(u64, bool)>,
+    /// Why new snapshots get less than the policy asks for.
+    pub shortfall: Option<String>,
+    /// Why a database's last backup got less. The id of global snapshots stands for those and for copies.
+    pub unlocked: Map<DbId, String>,
 }

@@ -21,6 +21,9 @@ pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
 pub const PAUSE_PARTITION_DROPS: &str = "pause_partition_drops";
 /// The entry of a backup's database properties that lists the partitions which it left out, as JSON by table name.
 pub const LOST_PARTITIONS: &str = "_lost_partitions";
+/// Marks a snapshot of a schedule with EXCLUDE that was taken while the database was not archived to its repository.
+/// The prefix keeps every release from restoring it as a property.
+pub const COUNTS_AS_WHOLE: &str = "cofferctl.counts_as_whole";
 /// Property key set once a migration has verified its copy of this read-only database. Removed when writes resume.
 pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
 /// Prefix of the property in which a migration records its latest copy of this database.

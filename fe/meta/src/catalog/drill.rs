@@ -65,6 +65,9 @@ pub struct DrillRecord {
     pub recovery_ms: Option<u64>,
     /// The last failure, until a drill of that snapshot or a newer one passes.
     pub error: Option<Failure>,
+    /// Why the last scheduled drill was cancelled, until another ends. `None` before feature version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled: Option<Failure>,
     pub(crate) failed_timestamp: String,
     /// While this is set, retention keeps all snapshots of the database.
     pub had_wrong_rows: bool,

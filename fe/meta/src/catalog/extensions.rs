@@ -1,6 +1,7 @@
 //! The open part of [`State`](crate::state::State), to which new fields are added. Their types live in their subjects' files.
 
 use crate::catalog::backup_log::BackupLog;
+use crate::catalog::cluster::RepositoryLock;
 use crate::catalog::cluster_recovery::{Provenance, Takeover};
 use crate::catalog::copy::{CopyJob, ScheduleCopies};
 use crate::catalog::drill::{Drill, DrillRecord};
@@ -37,6 +38,12 @@ pub struct Extensions {
     /// The schedules that were pointed at another repository, by id.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub moved: Map<String, Moved>,
+    /// When a verification last read table data of each database. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub read_back: Map<DbId, u64>,
+    /// Empty before feature version 17, and for a repository that is locked as its properties say.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub locks: Map<RepositoryId, RepositoryLock>,
 }
 
 impl Extensions {

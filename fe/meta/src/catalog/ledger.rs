@@ -2,12 +2,16 @@
 //! schedule id as the original, so the id in a snapshot does not prove that this cluster took the snapshot.
 
 use crate::catalog::map::Map;
+use crate::catalog::timing::Timing;
 use crate::limits;
 use coffer_proto::ids::DbId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The unfinished attempts at a global snapshot that a ledger remembers.
 const MAX_CLAIMS: usize = 16;
+/// The changes of its timing that a schedule remembers.
+pub const MAX_EARLIER_TIMINGS: usize = 8;
 
 /// The record of the snapshots that one schedule took or adopted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +31,22 @@ pub struct Ledger {
     /// The labels of the global snapshots that were begun since the last one finished. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) claims: Vec<String>,
+    /// Oldest first. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_timings: Vec<EarlierTiming>,
+    /// The last snapshots of the databases that were announced as gone or emptied. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) vanished: BTreeSet<String>,
+}
+
+/// A timing that ALTER BACKUP SCHEDULE has replaced. Health needs it to know whether a run was missed before that.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EarlierTiming {
+    pub timing: Timing,
+    pub zone: String,
+    pub origin_ms: u64,
+    pub until_ms: u64,
 }
 
 /// A snapshot that `keep_after_loss` keeps.
@@ -91,6 +111,10 @@ impl Ledger {
 
     pub fn kept(&self) -> impl Iterator<Item = (DbId, &Kept)> {
         self.kept.iter().flat_map(|(db, all)| all.iter().map(|kept| (*db, kept)))
+    }
+
+    pub fn earlier_timings(&self) -> &[EarlierTiming] {
+        &self.earlier_timings
     }
 
     pub fn labels(&self) -> impl Iterator<Item = &str> {

@@ -3,6 +3,7 @@
 use crate::catalog::archive::OpenSegment;
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
+use crate::catalog::set_aside::SetAside;
 use crate::catalog::table::{Partition, Table, Tablet};
 use coffer_proto::ids::{BackendId, DbId, JobId, PartitionId, TableId, TabletId};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,9 @@ pub struct LostTablets {
     pub broken_archives: Map<DbId, OpenSegment>,
     /// Counts the restores that have changed the catalog, so that committed loads are published again.
     pub switches: u64,
+    /// Also covers what a metadata recovery has set aside.
+    #[serde(default, skip_serializing_if = "SetAside::is_unused")]
+    pub set_aside: SetAside,
 }
 
 impl LostTablets {
@@ -80,4 +84,7 @@ pub struct Replaced {
     pub job: JobId,
     /// The backend on which a replica was last set aside, and when.
     pub returned: Option<(BackendId, u64)>,
+    /// The version that the tablet was rolled back to. Not recorded before feature version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_version: Option<u64>,
 }

@@ -1,5 +1,6 @@
 //! Backup schedules: their definitions and the progress of their runs. Times are Unix milliseconds.
 
+pub use crate::catalog::timing::Timing;
 pub use crate::compat::in_schedule::*;
 
 use crate::catalog::ledger::Ledger;
@@ -133,16 +134,6 @@ pub struct Selection {
     pub all_views: bool,
     /// Tables and views, each with its partitions; an empty partition list means all.
     pub named: Vec<(String, Vec<String>)>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Timing {
-    Cron(String),
-    Every {
-        count: u64,
-        /// The unit's keyword, SECOND to WEEK.
-        unit: String,
-    },
 }
 
 /// The progress of one database under one schedule.

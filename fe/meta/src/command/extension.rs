@@ -3,7 +3,8 @@
 use super::Command;
 use super::backup_log::LogChange;
 use super::copy::{ArchiveCopyStep, CopyEnd};
-use super::lost_tablets::LostChange;
+use super::evidence::EvidenceChange;
+use super::lost_tablets::{LostChange, SetAsideChange};
 use super::protection::GlobalRestore;
 use crate::catalog::cluster_recovery::Takeover;
 use crate::catalog::copy::{CopyProgress, CopySpec};
@@ -61,6 +62,8 @@ pub enum Extension {
     },
     Log(LogChange),
     Lost(LostChange),
+    Evidence(EvidenceChange),
+    SetAside(SetAsideChange),
 }
 
 impl Extension {

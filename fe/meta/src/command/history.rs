@@ -22,6 +22,13 @@ pub enum UndoChange {
     },
     /// Like `Write::CommitRewrite`, and adds a copy of each overwritten partition to the recycle bin.
     CommitOverwrite(Rewrite),
+    /// Recovers a partition from the recycle bin, and moves the one that has its name there.
+    SwapPartition {
+        db: DbId,
+        table: TableId,
+        partition: PartitionId,
+        now_ms: u64,
+    },
     /// Removes the journal entries that are no longer needed.
     Expire,
     /// Frees disk space: drops the older half of these tables' history or, if `is_urgent`, all of it.

@@ -1,8 +1,9 @@
-//! Changes that concern lost tablets.
+//! Changes that concern lost tablets and set-aside rows.
 
 use super::NewRestore;
 use crate::catalog::lost_tablets::Rebuild;
-use coffer_proto::ids::{BackendId, DbId, TabletId};
+use crate::catalog::set_aside::TabletCopy;
+use coffer_proto::ids::{BackendId, DbId, TableId, TabletId, TransactionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -15,4 +16,23 @@ pub enum LostChange {
     Restore { restore: Box<NewRestore>, rebuilds: Vec<Rebuild> },
     /// A backend has set aside its replicas of these replaced tablets.
     SetAside { backend: BackendId, tablets: Vec<TabletId> },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SetAsideChange {
+    /// A backend's unresolved copies. The listing covers its returned replicas of the tablets in `moved`.
+    Listed {
+        backend: BackendId,
+        copies: Vec<TabletCopy>,
+        moved: BTreeSet<TabletId>,
+    },
+    /// This open load reads the copies. Refused if another load has read them, or is reading them.
+    Load {
+        transaction: TransactionId,
+        copies: Vec<TabletCopy>,
+    },
+    Dismiss {
+        tables: Vec<TableId>,
+    },
 }

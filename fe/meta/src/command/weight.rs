@@ -38,7 +38,9 @@ impl Command {
                 Command::CreateRestore(_)
                 | Command::AdvanceBackup { .. }
                 | Command::Undo(UndoChange::Attach { .. }) => crate::limits::GROUP_BYTES,
-                Command::Resilience { change, .. } if matches!(**change, Extension::Lost(_)) => {
+                Command::Resilience { change, .. }
+                    if matches!(**change, Extension::Lost(_) | Extension::SetAside(_)) =>
+                {
                     crate::limits::GROUP_BYTES
                 }
                 _ => 0,

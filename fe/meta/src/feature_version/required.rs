@@ -112,6 +112,8 @@ fn extension_version(change: &Extension) -> u32 {
     match change {
         Extension::RecoverCluster { restore, .. } => global_version(restore).max(RESILIENCE),
         Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
+        Extension::SetAside(_) => CLAIMS,
+        Extension::Evidence(_) => CLAIMS,
         Extension::CreateCopy(_)
         | Extension::CopyProgress { .. }
         | Extension::EndCopy { .. }
@@ -124,6 +126,7 @@ fn extension_version(change: &Extension) -> u32 {
 
 fn undo_version(change: &UndoChange) -> u32 {
     match change {
+        UndoChange::SwapPartition { .. } => CLAIMS,
         UndoChange::Truncate { .. }
         | UndoChange::CommitOverwrite(_)
         | UndoChange::Expire

@@ -4,7 +4,7 @@ use super::Properties;
 use super::Statement;
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
-use super::{RestoreLostTablets, TablePartitions};
+use super::{Recover, RestoreLostTablets, SetAsideScope, TablePartitions};
 
 /// Every statement that the frontend runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,6 +39,21 @@ pub enum AnyStatement {
         properties: Properties,
         filter: RowFilter,
     },
+    /// RECOVER SET ASIDE ROWS ... [INTO DATABASE database]
+    #[non_exhaustive]
+    RecoverSetAside {
+        scope: SetAsideScope,
+        into: Option<String>,
+    },
+    DismissSetAside(SetAsideScope),
+    /// RECOVER PARTITION ... REPLACE
+    SwapPartition(Recover),
+    /// DISMISS MISDATED MARKERS ON repository [FOR SNAPSHOT label]
+    #[non_exhaustive]
+    DismissMisdated {
+        repository: String,
+        label: Option<String>,
+    },
 }
 
 impl AnyStatement {
@@ -54,7 +69,12 @@ impl AnyStatement {
             | AnyStatement::ShowBackupLog { .. }
             | AnyStatement::ShowDeletedRows(_) => true,
             AnyStatement::RestoreLostTablets(statement) => statement.explain,
-            AnyStatement::PauseJobs(_) | AnyStatement::CompactTable(_) => false,
+            AnyStatement::PauseJobs(_)
+            | AnyStatement::CompactTable(_)
+            | AnyStatement::RecoverSetAside { .. }
+            | AnyStatement::DismissSetAside(_)
+            | AnyStatement::SwapPartition(_)
+            | AnyStatement::DismissMisdated { .. } => false,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! RESTORE LOST TABLETS, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
+//! RESTORE LOST TABLETS, the statements for set-aside rows, ADMIN COMPACT TABLE and SHOW DELETED ROWS.
 
 use super::{ObjectName, Properties};
 
@@ -19,4 +19,12 @@ pub struct TablePartitions {
     pub table: ObjectName,
     /// Empty for all.
     pub partitions: Vec<String>,
+}
+
+/// Whose set-aside rows a statement means. With neither field, all.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct SetAsideScope {
+    pub database: Option<String>,
+    pub table: Option<ObjectName>,
 }

@@ -38,7 +38,7 @@ pub use database::DatabaseStatement;
 pub use dml::{Assignment, Delete, Insert, OverwriteScope, Rewrite, Selection};
 pub use groups::{ResilienceStatement, UndoStatement};
 pub use job::PauseJobs;
-pub use losses::{RestoreLostTablets, TablePartitions};
+pub use losses::{RestoreLostTablets, SetAsideScope, TablePartitions};
 pub use notification::NotificationStatement;
 pub use recycle_bin::{BinKind, Recover, RecycleBinStatement};
 pub use repository::{CreateRepository, RepositoryAccess, RepositoryStatement};

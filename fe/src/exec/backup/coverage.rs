@@ -8,14 +8,15 @@ use crate::exec::session::Session;
 use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
-use coffer_fe_backup::status::{copies, drills, unsaved};
+use coffer_fe_backup::status::{copies, drills, unsaved, verdict};
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
+use std::collections::BTreeMap;
 
-const COLUMNS: [&str; 23] = [
+const COLUMNS: [&str; 31] = [
     "DbName",
     "Status",
     "LastBackup",
@@ -39,6 +40,14 @@ const COLUMNS: [&str; 23] = [
     "ArchiveRepository",
     "CopyStatus",
     "LastPassedDrill",
+    "Verdict",
+    "Advice",
+    "UnreadableTablets",
+    "LeavesRowsOut",
+    "FormerName",
+    "LastReadBack",
+    "ArchiveCheckAge",
+    "SameProblemAs",
 ];
 
 /// One row per database, most urgent first, or only that of the database `name` if it is not empty.
@@ -53,11 +62,23 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &s
         state.databases.values().filter_map(|db| Some(row(context, &state, db, health.get(&db.id)?))).collect();
     rows.sort();
     let mut set = RowSet::new(COLUMNS);
-    set.rows = rows.into_iter().map(|(_, cells)| cells).collect();
+    let mut first_with = BTreeMap::new();
+    for (_, mut cells, signature) in rows {
+        let first =
+            signature.and_then(|signature| first_with.entry(signature).or_insert_with(|| cells[0].clone()).clone());
+        cells.push(first.filter(|first| Some(first) != cells[0].as_ref()));
+        set.rows.push(cells);
+    }
     Ok(Answer::Rows(set))
 }
 
-fn row(context: &Context, state: &State, database: &Database, health: &Health) -> (Status, Vec<Option<String>>) {
+/// The status, all cells but the last, and the signature of the problems.
+fn row(
+    context: &Context,
+    state: &State,
+    database: &Database,
+    health: &Health,
+) -> (Status, Vec<Option<String>>, Option<String>) {
     let now_ms = coffer_stdx::time::now_ms();
     let (status, newest) = (health.status(), health.newest.as_ref());
     let backup = newest.map(|newest| &newest.backup);
@@ -69,6 +90,11 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
     });
     let (copy, drill) = (copy.max(), drills::last_drill(state, database.id));
     let unsaved = unsaved::of(state, database, health, now_ms);
+    let (verdict, advice) = verdict::of(health);
+    let drilled =
+        state.extensions().drilled.get(&database.id).into_iter().flat_map(|all| all.values()).map(|one| one.passed_ms);
+    let verified = listed.filter(|listed| listed.health.damage().is_none()).map(|listed| listed.health.verified_ms);
+    let read_back_ms = drilled.chain(verified).chain(state.extensions().read_back.get(&database.id).copied()).max();
     let cells = vec![
         Some(database.name.clone()),
         Some(status.name().to_owned()),
@@ -93,6 +119,13 @@ fn row(context: &Context, state: &State, database: &Database, health: &Health) -
         unsaved.and_then(|unsaved| Some(state.repositories.get(&unsaved.archive?)?.name.clone())),
         health.copy.map(|copy| copy.name().to_owned()),
         drill.and_then(|drill| time(drill.passed_ms)),
+        Some(verdict.name().to_owned()),
+        Some(advice.to_owned()),
+        Some(health.unreadable_tablets().to_string()),
+        Some(health.leaves_rows_out.to_string()),
+        health.former_name.clone(),
+        read_back_ms.and_then(time),
+        health.archive_check_age.map(|age| age.as_secs().to_string()),
     ];
-    (status, cells)
+    (status, cells, verdict::signature(state, database, health))
 }

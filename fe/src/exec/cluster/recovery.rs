@@ -22,7 +22,7 @@ type Names<'a> = BTreeMap<PartitionId, (&'a str, &'a str, &'a Partition)>;
 
 pub(in crate::exec) async fn show(context: &Context) -> Result<Answer> {
     let (state, mut set) = (context.meta.view(State::clone), RowSet::new(COLUMNS));
-    if state.recovery.epoch() == 0 {
+    if state.recovery.epoch() == 0 && state.extensions().lost.replaced.is_empty() {
         return Ok(Answer::Rows(set));
     }
     let mut names = Names::new();
@@ -85,9 +85,15 @@ async fn rows_of(context: &Context, state: &State, names: &Names<'_>, backend: &
         Ok(tablets) => tablets,
         Err(error) => return vec![about("UNKNOWN", error.to_string())],
     };
+    let (lost, resolved) = (&state.extensions().lost, state.extensions().lost.set_aside.resolved_tables());
     let listed = tablets.iter().take(MAX_TABLETS_PER_BACKEND).map(|one| {
         let place = [id.clone(), Some(one.tablet.to_string()), Some(one.path.clone())];
-        row("SET_ASIDE", names, Some(one.partition), place, describe(one))
+        let (kind, detail) = match lost.replaced.get(&one.tablet) {
+            _ if resolved.contains(&one.table) => ("RESOLVED", "its rows were loaded or dismissed".to_owned()),
+            Some(replaced) => ("SET_ASIDE", format!("it returned after restore job {} had replaced it", replaced.job)),
+            None => ("SET_ASIDE", describe(one)),
+        };
+        row(kind, names, Some(one.partition), place, detail)
     });
     let others = tablets.len().checked_sub(MAX_TABLETS_PER_BACKEND).filter(|others| *others > 0);
     let more = others.map(|count| about("SET_ASIDE", format!("{count} more in set_aside/ of its data directories")));

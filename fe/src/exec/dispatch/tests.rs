@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
 /// One for each variant, in their order. Only an executor can find out that `missing` does not exist.
-const STATEMENTS: [&str; 8] = [
+const STATEMENTS: [&str; 12] = [
     "DROP DATABASE missing",
     "SHOW RECOVERY POINTS ON missing",
     "PAUSE COPY ON missing",
@@ -22,6 +22,10 @@ const STATEMENTS: [&str; 8] = [
     "ADMIN COMPACT TABLE missing.t",
     "SHOW DELETED ROWS FROM missing.t",
     "EXPLAIN BACKUP SCHEDULE missing",
+    "RECOVER SET ASIDE ROWS FOR TABLE missing.t",
+    "DISMISS SET ASIDE ROWS FOR DATABASE missing",
+    "RECOVER PARTITION p FROM missing.t REPLACE",
+    "DISMISS MISDATED MARKERS ON missing",
 ];
 
 fn leading_name(text: &str) -> String {

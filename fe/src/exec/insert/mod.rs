@@ -17,6 +17,7 @@ mod keys;
 mod literals;
 mod queries;
 mod rewrite;
+pub(in crate::exec) mod set_aside;
 mod sorter;
 pub(in crate::exec) mod warnings;
 
@@ -96,7 +97,7 @@ fn new_label(prefix: &str) -> String {
     format!("{prefix}_{}", uuid::Uuid::new_v4().simple())
 }
 
-fn timeout_s(session: &Session) -> u32 {
+pub(in crate::exec) fn timeout_s(session: &Session) -> u32 {
     session.variables.get("insert_timeout").and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 

@@ -44,13 +44,19 @@ pub fn show(context: &Context) -> Answer {
                     .repository_fault(repository.id)
                     .map(|fault| format!("{}: {}", text::time(fault.at_ms), fault.message)),
             };
-            set.rows.push(row(repository, fault, prune_progress(&backup, repository.id)));
+            let adopted = state.extensions().locks.get(&repository.id).and_then(|lock| lock.adopted);
+            set.rows.push(row(repository, adopted, fault, prune_progress(&backup, repository.id)));
         }
     });
     Answer::Rows(set)
 }
 
-fn row(repository: &Repository, fault: Option<String>, prune: Option<String>) -> Vec<Option<String>> {
+fn row(
+    repository: &Repository,
+    adopted: Option<(u64, bool)>,
+    fault: Option<String>,
+    prune: Option<String>,
+) -> Vec<Option<String>> {
     let (broker, kind) = match &repository.access {
         Access::Broker(name) => (name.as_str(), "BROKER"),
         Access::S3 => ("-", "S3"),
@@ -61,6 +67,9 @@ fn row(repository: &Repository, fault: Option<String>, prune: Option<String>) ->
     let property = |name: &str| repository.properties.get(name).map(String::as_str);
     let lock = object_lock(&repository.properties).ok().flatten().zip(property(LOCK_RETENTION));
     let lock = lock.map(|(lock, period)| format!("{period}, {}", format!("{:?}", lock.mode).to_lowercase()));
+    let lock = lock
+        .or(adopted
+            .map(|(period_ms, is_compliance)| coffer_repo::ObjectLock::new(period_ms, is_compliance).to_string()));
     vec![
         Some(repository.id.to_string()),
         Some(repository.name.clone()),
@@ -145,11 +154,15 @@ mod tests {
 
     #[test]
     fn a_row_has_every_column_and_no_property() {
-        let shown =
-            row(&repository(Access::S3, "s3://b/p", &[("s3.secret_key", "hunter2")]), Some("down".to_owned()), None);
+        let shown = row(
+            &repository(Access::S3, "s3://b/p", &[("s3.secret_key", "hunter2")]),
+            None,
+            Some("down".to_owned()),
+            None,
+        );
         assert_eq!(shown.len(), COLUMNS.len());
         let cells: Vec<&str> = shown.iter().flatten().map(String::as_str).collect();
         assert_eq!(cells[4..], ["s3://b/p", "-", "S3", "down", "r", "0", "0", "", "", "", ""]);
-        assert_eq!(row(&repository(Access::Local, "/r", &[]), None, None)[7].as_deref(), Some("NULL"));
+        assert_eq!(row(&repository(Access::Local, "/r", &[]), None, None, None)[7].as_deref(), Some("NULL"));
     }
 }

@@ -23,10 +23,14 @@ pub(super) const SEGMENTS_AT_ONCE: usize = 16;
 const CHECKED_AT_ONCE: usize = 8;
 /// A copy writes a cut marker before the segment, so a younger one stays without its segment.
 const CUT_MARKER_GRACE_MS: u64 = 7 * 86_400_000;
+/// Added to the period that another cluster's schedule promises. That cluster may be expiring snapshots by an earlier run, or
+/// may doubt a jump of its clock by up to this much.
+const FOREIGN_MARGIN_MS: u64 = 8 * 86_400_000;
 
 /// What reading a snapshot that should replace earlier segments has shown.
 enum Successor {
-    Complete,
+    /// It restores. With a text, one of the two copies of a manifest is lost.
+    Complete(Option<String>),
     /// It is damaged, or the storage refuses to deliver it.
     Failed(Error),
     Dropped,
@@ -55,6 +59,8 @@ impl Repository {
         for Segment { head, .. } in &mut segments.readable {
             if let Some(promised_ms) = self.prune_advice.as_ref().and_then(|advice| advice.promised_ms(head)) {
                 (head.retention_ms, head.is_promised) = (head.retention_ms.max(promised_ms), true);
+            } else if head.is_promised {
+                head.retention_ms = head.retention_ms.saturating_add(FOREIGN_MARGIN_MS);
             }
         }
         segments
@@ -93,6 +99,7 @@ impl Repository {
                 (true, false) if !is_damaged && holds.contains(id) => Base::Held,
                 _ if readers().next().is_some() && is_lingering => Base::Lingering,
                 _ if readers().next().is_some() => Base::Doubtful,
+                (true, false) if !is_damaged && is_lingering => Base::Held,
                 (true, false) if !is_damaged => Base::Intact,
                 _ if is_written || is_open => Base::Doubtful,
                 (false, true) => Base::Absent,
@@ -118,21 +125,24 @@ impl Repository {
                          pack is damaged, use REPAIR SNAPSHOT; for other files, COPY SNAPSHOT and VERIFY; or drop it"
                     ));
                 }
-                if matches!(successor, Successor::Complete) { &mut confirmed } else { &mut unreadable }.insert(id);
+                if let Successor::Complete(Some(warning)) = &successor {
+                    found.problems.push(format!("Snapshot {id} restores, but {warning}; use REPAIR SNAPSHOT"));
+                }
+                if matches!(successor, Successor::Complete(_)) { &mut confirmed } else { &mut unreadable }.insert(id);
             }
         }
     }
 
     async fn successor(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<Successor> {
         Ok(match unless_transient(self.check_restorable(id, scan, packs).await)? {
-            Ok(()) => Successor::Complete,
+            Ok(warning) => Successor::Complete(warning),
             Err(error) if self.has_info(id).await? => Successor::Failed(error),
             Err(_) => Successor::Dropped,
         })
     }
 
     /// Reads all metadata of a snapshot from the storage, and checks the sizes of its packs, but not their content.
-    async fn check_restorable(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<()> {
+    async fn check_restorable(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<Option<String>> {
         let objects = scan.snapshots.get(id).into_iter().flat_map(|objects| objects.keys());
         let infos = Vec::from_iter(objects.filter(|object| object.kind == ObjectKind::Info));
         let [info] = infos[..] else { return Err(Error::corrupt("it has more than one info file")) };
@@ -142,8 +152,12 @@ impl Repository {
         let doubtful = references.missing(packs);
         let relisted = self.packs_of(&doubtful.iter().map(PackId::prefix).collect()).await?;
         let lost = &doubtful & &references.missing(&relisted);
-        lost.first()
-            .map_or(Ok(()), |pack| Err(Error::corrupt(format!("'{}' is missing or truncated", self.layout.pack(pack)))))
+        let describe = |pack: &PackId| format!("'{}' is missing or truncated", self.layout.pack(pack));
+        // The manifests have just been read, so one copy of each is intact.
+        match lost.iter().find(|pack| !references.packs[*pack].is_metadata) {
+            Some(pack) => Err(Error::corrupt(describe(pack))),
+            None => Ok(lost.first().map(describe)),
+        }
     }
 
     /// Counts the objects of expired segments, and returns the segments that are not locked. `clock` caches the store's time.
@@ -181,6 +195,7 @@ impl Repository {
     pub(super) async fn delete_segments(&self, segments: Vec<ListedSegment>, has_renames: bool) -> Result<()> {
         let (layout, ids) = (&self.layout, Vec::from_iter(segments.iter().map(|segment| segment.id)));
         concurrently(ids.clone(), |id| self.mark_expired(id).boxed()).await?;
+        self.delete_end_markers(&ids).await?;
         let delete_folders = |folder: fn(&Layout, PackPrefix) -> String| {
             concurrently(ids.clone(), move |id| self.delete(folder(layout, id), true).boxed())
         };
@@ -206,18 +221,31 @@ impl Repository {
         self.delete_all(last).await
     }
 
-    /// Deletes the cut markers of segments that never arrived, and updates the others. `clock` caches the store's time.
-    pub(super) async fn prune_cuts(&self, clock: &mut Option<u64>) -> Result<()> {
-        let now_ms = self.store_time(clock).await?;
-        for marker in self.list_small(&self.layout.cuts()).await? {
-            if let Some(id) = marker.path.rsplit('/').next().and_then(|name| name.parse().ok())
-                && now_ms.saturating_sub(marker.modified_ms) > CUT_MARKER_GRACE_MS
-                && self.entries_in(&self.layout.segment(id), false).await?.is_empty()
-            {
-                self.delete(marker.path, false).await?;
+    /// Deletes the markers of segments that never arrived or have expired, and writes the end markers that are missing.
+    /// `segments` are those that stay. `clock` caches the store's time.
+    pub(super) async fn prune_markers(&self, segments: &Segments, clock: &mut Option<u64>) -> Result<()> {
+        let (ids, markers) = (segments.ids(), &segments.markers);
+        let absent = Vec::from_iter(markers.ends.iter().copied().filter(|(id, _)| !ids.contains(id)));
+        for (id, number) in absent {
+            if self.was_pruned(id, None).await? {
+                self.delete(self.layout.end_marker(id, number), false).await?;
             }
         }
-        self.advance_cuts().await
+        if !markers.cuts.is_subset(&ids) {
+            let now_ms = self.store_time(clock).await?;
+            for marker in self.list_small(&self.layout.cuts()).await? {
+                if let Some(id) = marker.path.rsplit('/').next().and_then(|name| name.parse().ok())
+                    && !ids.contains(&id)
+                    && now_ms.saturating_sub(marker.modified_ms) > CUT_MARKER_GRACE_MS
+                    && self.entries_in(&self.layout.segment(id), false).await?.is_empty()
+                {
+                    self.delete(marker.path, false).await?;
+                }
+            }
+        }
+        let mut unmarked = self.loose_ends(segments);
+        unmarked.retain(|one| one.marked_end < Some(one.known_last));
+        self.advance_ends(unmarked).await
     }
 
     async fn mark_expired(&self, id: PackPrefix) -> Result<()> {

@@ -11,6 +11,7 @@ mod report;
 
 pub use report::{PruneItem, PruneReport};
 
+use crate::archive::segment::Segments;
 use crate::delete::collector::{Collector, Scan};
 use crate::delete::garbage::Garbage;
 use crate::delete::progress::PruneProgress;
@@ -36,11 +37,8 @@ struct PrunePlan<'a> {
     garbage: Garbage,
     /// The expired segments of the archive.
     segments: Vec<PackPrefix>,
-    /// Whether anything is marked as misdated.
-    has_marks: bool,
-    has_cuts: bool,
-    /// Whether any segment has a rename marker.
-    has_renames: bool,
+    /// The other segments.
+    archive: Segments,
     kept: Tally,
     /// Why snapshots that are held, or that should replace a segment, cannot be restored.
     losses: Vec<String>,
@@ -66,12 +64,10 @@ impl PrunePlan<'_> {
         {
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
         }
-        if self.has_marks {
+        if self.archive.has_misdated {
             self.repository.prune_marks().await?;
         }
-        if self.has_cuts {
-            self.repository.prune_cuts(&mut self.collector.clock).boxed().await?;
-        }
+        self.repository.prune_markers(&self.archive, &mut self.collector.clock).boxed().await?;
         self.repository.prune_keys(false, &mut self.collector.clock, &mut self.kept).await?;
         Ok(self.report())
     }
@@ -80,7 +76,7 @@ impl PrunePlan<'_> {
         for some in self.segments.chunks(archive::SEGMENTS_AT_ONCE) {
             let unlocked = self.repository.tally_segments(some, &mut self.collector.clock, &mut self.kept).await?;
             if !dry_run {
-                self.repository.delete_segments(unlocked, self.has_renames).await?;
+                self.repository.delete_segments(unlocked, self.archive.has_renames).await?;
             }
         }
         Ok(())
@@ -142,7 +138,7 @@ impl Repository {
         // A dry run reads everything, so that it explains what is unreadable now.
         collector.source = if clock.is_some() { Source::Storage } else { Source::Known };
         collector.stored = Some(packs.keys().copied().collect());
-        let archive = self.with_promises(self.list_segments(collector.source).await?);
+        let mut archive = self.with_promises(self.list_segments(collector.source).await?);
         let mut scan = collector.scan().await?;
         scan.strays.extend(self.stray_holds(&scan.top).await?);
         let orphans = self.orphans(&collector, &scan).await?;
@@ -151,6 +147,8 @@ impl Repository {
         let complete: BTreeSet<&SnapshotId> = collector.roots.keys().map(|(id, _)| id).collect();
         let losses = self.lost_holds(&holds, |id| complete.contains(id)).await?;
         let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
+        let going = BTreeSet::from_iter(&expired.segments);
+        archive.readable.retain(|one| !going.contains(&one.head.id));
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
         collector.mark(&scan, &mut garbage).await?;
         for (id, objects) in &scan.snapshots {
@@ -173,9 +171,7 @@ impl Repository {
             orphans,
             garbage,
             segments: expired.segments,
-            has_marks: archive.has_misdated,
-            has_cuts: archive.has_cuts,
-            has_renames: archive.has_renames,
+            archive,
             kept,
             losses: losses.into_iter().map(|(_, problem)| problem).chain(expired.problems).collect(),
         })

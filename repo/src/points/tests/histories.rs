@@ -271,3 +271,25 @@ async fn marked_times_stay_misdated_without_a_later_run_and_markers_go_with_thei
     prune(&world).await;
     assert!(world.repository.list_small(&folder).await.unwrap().is_empty());
 }
+
+#[tokio::test]
+async fn dismissed_markers_stay_dismissed_until_another_correction() {
+    let mut world = World::new(Arc::new(MemoryStore::new())).await;
+    world.run(0, 0).await;
+    world.change(0, None).await;
+    world.back_up(0, Origin::default()).await;
+    let misdated =
+        async |world: &World| list(&world.repository, Scope::All).await.iter().filter(|one| one.misdated).count();
+    mark_misdated(&world, WrongClock::Ahead(0)).await;
+    assert!(misdated(&world).await > 0);
+    assert_eq!(world.repository.dismiss_markers(Some("other")).await.unwrap(), 0);
+    assert_eq!(world.repository.dismiss_markers(None).await.unwrap(), 3);
+    let segment = world.databases[0].schedules[0].records[0].link.segment;
+    let path = format!("{}/segments/{segment}/dismissed.{}", world.repository.layout.misdated(), world.true_ms);
+    assert!(world.repository.exists(&path).await.unwrap());
+    mark_misdated(&world, WrongClock::Ahead(0)).await;
+    assert_eq!((misdated(&world).await, world.repository.dismiss_markers(None).await.unwrap()), (0, 0));
+    world.true_ms += HOUR;
+    mark_misdated(&world, WrongClock::Ahead(0)).await;
+    assert!(misdated(&world).await > 0);
+}

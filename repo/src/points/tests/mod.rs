@@ -20,7 +20,7 @@ fn segment(job: u64, start_ms: u64, previous: Option<&Segment>) -> Segment {
         SegmentHead::new(PackPrefix::random(), SnapshotId::new(&format!("s{job}"), "2022-04-08-15-52-29").unwrap());
     let head = SegmentHead { job, start_ms, retention_ms: 15, database: "d".to_owned(), ..head };
     let previous = previous.map(|last| Link::new(last.head.id, 0, Checksum::of(b"")));
-    Segment { head, previous, known_last: 0, is_closed: false }
+    Segment::new(head, previous)
 }
 
 /// The number of expired segments in one timeline with a retention of 15 ms.

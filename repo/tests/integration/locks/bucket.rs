@@ -43,6 +43,10 @@ impl Bucket {
 
 #[async_trait]
 impl Store for Bucket {
+    fn may_be_mount_point(&self) -> bool {
+        false
+    }
+
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let stored = self.objects.put(path, body, options).await?;
         self.written.lock().unwrap().push(path.to_owned());

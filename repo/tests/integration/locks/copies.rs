@@ -5,9 +5,12 @@ use crate::verify::copies::copy;
 use crate::verify::fixture::{Fixture, LABELS, everything, store_of};
 use coffer_repo::copy::Report;
 use coffer_repo::{Credential, ObjectLock, Repository, SnapshotStatus};
+use coffer_stdx::Error;
+use coffer_store::faulty::Faulty;
 use coffer_store::lock::LockMode::{self, Compliance, Governance};
 use coffer_store::{PutOptions, Store, from_bytes};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 struct Pair {
     fixture: Fixture,
@@ -136,4 +139,77 @@ async fn a_copier_without_lock_settings_warns_and_clears_no_mark() {
     let warnings = copy(&pair.source, &pair.target, None).await.unwrap().warnings;
     assert!(warnings.iter().any(|warning| warning.contains("these copies get no lock")), "{warnings:?}");
     assert_eq!(pair.listed_ok().await, ["s1", "s2"]);
+}
+
+const POLICY: &str = "__coffer_repository_worm/__probe_locks";
+
+#[tokio::test]
+async fn a_writer_adopts_no_more_than_existing_locks_confirm() {
+    let golden = include_str!("../../data/markers/lock_policy.json");
+    let century = golden.replace("7200000", "3153600000000");
+    for (existing, policy, is_confirmed) in
+        [(Compliance, golden, true), (Governance, golden, false), (Compliance, &century, false)]
+    {
+        let pair = Pair::new().await;
+        pair.bucket.put(POLICY, from_bytes(policy.to_owned()), PutOptions::default()).await.unwrap();
+        let early = pair.target.clone().under_lock_policy().await.unwrap().0;
+        assert!(early.object_lock().is_none() && early.lock_refusal().is_some());
+        pair.copy(existing, Some("s0")).await;
+        let adopter = pair.target.clone().under_lock_policy().await.unwrap().0;
+        copy(&pair.source, &adopter, None).await.unwrap();
+        assert_eq!(pair.listed_ok().await, LABELS);
+        let lock = pair.bucket.locks("s2/__info_").pop_first().unwrap().1;
+        assert!(lock.until_ms.abs_diff(coffer_stdx::time::now_ms() + 2 * HOUR_MS) < 60_000, "{lock:?}");
+        assert_eq!((lock.mode, adopter.lock_refusal().is_none()), (existing, is_confirmed));
+    }
+}
+
+#[tokio::test]
+async fn an_adopter_that_cannot_lock_stores_the_snapshots_and_says_so() {
+    let pair = Pair::new().await;
+    pair.copy(Governance, Some("s0")).await;
+    pair.bucket.settings.lock().unwrap().refused = Some("/");
+    let adopter = pair.target.clone().under_lock_policy().await.unwrap().0;
+    let report = copy(&pair.source, &adopter, None).await.unwrap();
+    assert!(failed(&report).is_empty() && report.warnings.concat().contains("policy forbids it"), "{report:?}");
+    assert!(pair.fixture.unrestorable(&pair.target).await.is_empty());
+
+    pair.target.store_lock_policy(None).await.unwrap();
+    let free = pair.target.clone().under_lock_policy().await.unwrap().0;
+    assert_eq!(copy(&pair.source, &free, None).await.unwrap().warnings, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_copy_that_is_killed_after_its_info_leaves_nothing_wrong_listed_as_ok() {
+    for (locks, loses_packs) in [(true, false), (false, true), (false, false)] {
+        let (pair, is_dead) = (Pair::new().await, AtomicBool::new(false));
+        let dying = Faulty::new(pair.bucket.clone(), move |call| {
+            let is_last = call.operation == "put" && call.path.contains("/__info_");
+            is_dead.fetch_or(is_last, Ordering::Relaxed).then(|| Error::unavailable("killed"))
+        });
+        let target = if locks { pair.locking(Governance) } else { pair.target.clone() };
+        copy(&pair.source, &target.through(Arc::new(dying)).unwrap(), Some(&["s0".to_owned()])).await.unwrap_err();
+        if loses_packs {
+            pair.bucket.delete("__coffer_repository_worm/packs", true).await.unwrap();
+        }
+        let listed = pair.target.overview(None).await.unwrap().0.remove(0);
+        assert_eq!(
+            (listed.entry.status, listed.health.damage().is_some()),
+            (SnapshotStatus::Complete, locks || loses_packs)
+        );
+        pair.copy(Governance, None).await;
+        assert_eq!(pair.listed_ok().await, LABELS);
+    }
+}
+
+#[tokio::test]
+async fn the_golden_marker_of_an_unconfirmed_copy_is_still_read() {
+    let pair = Pair::new().await;
+    copy(&pair.source, &pair.target, Some(&["s0".to_owned()])).await.unwrap();
+    let marker = from_bytes(include_str!("../../data/markers/unconfirmed.json"));
+    pair.bucket
+        .put("__coffer_repository_worm/verification/unconfirmed.0", marker, PutOptions::default())
+        .await
+        .unwrap();
+    assert_eq!(pair.listed_ok().await, [""; 0]);
 }

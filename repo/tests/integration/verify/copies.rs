@@ -168,3 +168,37 @@ async fn a_copy_brings_holds_and_releases_none() {
     copy(&source, &target, None).await.unwrap();
     assert_eq!(held().await, LABELS);
 }
+
+#[tokio::test]
+async fn a_hold_that_a_stale_drop_marker_refuses_fails_the_copy() {
+    let (fixture, id) = (Fixture::new(false).await, crate::verify::fixture::id("s0"));
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    source.set_hold(&id, true).await.unwrap();
+    let store = store_of(&fixture.objects).await;
+    let dying = coffer_store::faulty::Faulty::new(Arc::clone(&store), |call| {
+        (call.operation == "delete").then(|| coffer_stdx::Error::unavailable("killed"))
+    });
+    fixture.open(Arc::new(dying)).await.unwrap().drop_snapshot(&id, &Default::default(), &|| Ok(())).await.unwrap_err();
+    let (target, newer) = (fixture.open(store).await.unwrap(), ["s2".to_owned()]);
+    let mover = LocalMover::new(source.clone(), target.clone(), std::env::temp_dir(), |_| ());
+    let leases = Leases::new("1", String::new(), 60_000, true);
+    let report = Copier::new(&source, &target, Some(&newer)).for_schedule().run_once(&mover, &leases).await.unwrap();
+    assert!(report.error().is_some_and(|error| error.message().contains("its hold cannot be set")), "{report:?}");
+}
+
+#[tokio::test]
+async fn another_process_takes_over_the_leases_of_a_copy() {
+    let (fixture, scratch) = (Fixture::new(false).await, tempfile::tempdir().unwrap());
+    let (source, target) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), empty(&Credential::None).await);
+    let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
+    let [expired, next] = [0, 60_000].map(|duration_ms| Leases::new("1", String::new(), duration_ms, true));
+    Copier::new(&source, &target, None).run_once(&mover, &expired).await.unwrap();
+    next.resume(&source, &target).await.unwrap();
+    next.renew(&source, &target).await.unwrap();
+    for side in [source, target] {
+        let refusal =
+            side.drop_snapshot(&crate::verify::fixture::id("s0"), &Default::default(), &|| Ok(())).await.unwrap_err();
+        assert!(refusal.message().contains("is in use"), "{refusal}");
+    }
+}

@@ -204,7 +204,9 @@ async fn a_segment_stays_if_the_snapshot_that_replaces_it_has_a_bad_part_or_pack
     let (intact, pack) = (objects_of(&*store).await, repository.layout().pack(&data_pack(1)));
     let part = intact.keys().find(|path| path.contains("__ss_s1/__manifest")).unwrap().clone();
     let blanked = |path: &String| Some(vec![0; intact[path].len()]);
+    let mirror = intact.keys().find(|path| is_metadata_pack(path)).unwrap();
     let cases = [
+        (mirror, None, false),
         (&part, Some(intact[&part].to_vec()), false),
         (&part, blanked(&part), true),
         (&part, None, true),
@@ -220,6 +222,14 @@ async fn a_segment_stays_if_the_snapshot_that_replaces_it_has_a_bad_part_or_pack
         let first = format!("/archive/{}/", data_pack(0).prefix());
         assert_eq!(objects_of(&*store).await.keys().any(|path| path.contains(&first)), stays, "{path}");
         assert_eq!(problems.iter().any(|text| text.contains("before snapshot 's1'")), stays, "{problems:?}");
+        assert_eq!(problems.iter().any(|text| text.contains("restores, but")), path == mirror, "{problems:?}");
+        let checks = repository.quick_checks().await.unwrap();
+        let damage = checks.first_damage("s1", &repository.archives().await.unwrap(), &|_| ()).await.unwrap();
+        assert_eq!(
+            (damage.is_some(), checks.unrecorded().len()),
+            (stays, usize::from(stays || path == mirror)),
+            "{path}"
+        );
     }
 }
 

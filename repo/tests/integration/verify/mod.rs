@@ -7,3 +7,4 @@ pub(crate) mod layers;
 mod outages;
 mod results;
 mod strays;
+mod turns;

@@ -83,7 +83,9 @@ impl Model {
         let mut later = segments.iter().filter(|one| one.head.start_ms >= at_ms && is_its(&one.head.label));
         later.any(|one| !one.head.previous.as_ref().is_some_and(is_stored))
             || self.has_rolled_back
-            || self.has_had(repository, "archive/cuts/", at_ms)
+            || self
+                .objects_in(repository, "archive/cuts/")
+                .any(|(path, cut)| !path.contains('_') && cut.existed_since(at_ms))
             || self.damage_of_points(repository, database, 0).is_some()
             || self.snapshots.iter().any(|one| one.drop_sent() && is_its(&one.label))
     }

@@ -119,3 +119,10 @@ pub(super) fn record(content: &[u8]) -> Result<Record> {
         packs: body.packs().collect(),
     })
 }
+
+/// The labels of the snapshots that a health record calls verified.
+pub(super) fn verified(content: &[u8]) -> Result<Vec<String>> {
+    let json: Value = serde_json::from_slice(content)?;
+    let entries = json["snapshots"].as_array().context("no snapshots")?.iter();
+    entries.filter(|entry| entry["verified_ms"] != 0).map(|entry| text(&entry["snapshot"]["label"])).collect()
+}

@@ -62,6 +62,8 @@ pub(crate) struct Model {
     owners: RefCell<BTreeMap<String, Option<usize>>>,
     /// By repository and path.
     objects: BTreeMap<&'static str, BTreeMap<String, Object>>,
+    /// When a health record first called each snapshot verified, by repository and label. Listings check that this is true.
+    verified_ms: BTreeMap<(&'static str, String), u64>,
     /// Of the encrypted repository.
     master_key: Option<MasterKey>,
     /// An object that Coffer has hidden with a delete marker while it was locked.

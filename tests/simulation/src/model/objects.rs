@@ -52,6 +52,11 @@ impl Model {
         };
         let record = path.contains("/records/").then(|| format::record(&content)).transpose()?;
         let info = path.contains("/__info_").then(|| self.read_info(repository, path, &content)).transpose()?;
+        if path.starts_with("verification/") {
+            for label in format::verified(&content)? {
+                self.verified_ms.entry((repository, label)).or_insert(at_ms);
+            }
+        }
         let object = Object { content, record, written_ms: at_ms, ..Object::default() };
         self.objects.entry(repository).or_default().insert(path.to_owned(), object);
         self.end_damage(repository, path, at_ms);

@@ -65,6 +65,10 @@ impl Policy {
         })
     }
 
+    pub(crate) fn verifies(&self) -> bool {
+        self.get("verify_every").is_some()
+    }
+
     pub(crate) fn copies(&self) -> bool {
         self.get("copy_to").is_some()
     }

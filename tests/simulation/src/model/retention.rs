@@ -80,6 +80,23 @@ impl Model {
             && ["events", "stock"].into_iter().any(is_first_loss)
     }
 
+    /// Whether this or an earlier copy of the snapshot in its repository was verified by then.
+    pub(super) fn may_be_verified(&self, snapshot: &Snapshot, at_ms: u64) -> bool {
+        self.verified_ms.get(&(snapshot.repository, snapshot.label.clone())).is_some_and(|ms| *ms <= at_ms)
+    }
+
+    /// Whether the snapshot was verified by then, and nothing has ever put it in doubt.
+    pub(super) fn is_verified(&self, snapshot: &Snapshot, at_ms: u64) -> bool {
+        let may_be_unconfirmed =
+            snapshot.is_copy && self.storms.disturbed(snapshot.written_ms, snapshot.written_ms + 1_000);
+        self.may_be_verified(snapshot, at_ms)
+            && !self.may_be_verified(snapshot, snapshot.written_ms)
+            && !snapshot.info.is_partial
+            && !self.has_other_damage
+            && self.damage_of(snapshot, 0).is_none()
+            && !may_be_unconfirmed
+    }
+
     /// Why a schedule had to keep a snapshot that it removed, if it had to.
     fn reason_to_keep(&self, schedule: &Schedule, snapshot: &Snapshot, at_ms: u64) -> Option<Removal> {
         // A pass that has begun may still count a snapshot that is gone, and follow a policy that is replaced.
@@ -104,6 +121,16 @@ impl Model {
                 true => Removal::Forbidden("its policy keeps it"),
                 false => Removal::Excused("a snapshot has expired early under a wrong clock"),
             });
+        }
+        // A pass that expires it has listed the repository after the next snapshot arrived.
+        let next_ms = later.iter().map(|other| other.written_ms).min().unwrap_or(0);
+        let mut in_force =
+            schedule.policies.iter().filter(|policy| policy.sent_ms <= at_ms && lingers(policy.replaced_ms));
+        if in_force.all(Policy::verifies)
+            && self.is_verified(snapshot, next_ms)
+            && !later.iter().any(|other| self.may_be_verified(other, at_ms))
+        {
+            return Some(Removal::Forbidden("it was the last that was verified"));
         }
         if snapshot.is_global() {
             return None;

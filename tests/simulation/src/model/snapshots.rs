@@ -103,7 +103,8 @@ impl Snapshot {
 impl Model {
     /// Learns that an object was written or removed. Only names matter, such as `__ss_LABEL/__info_TIMESTAMP.HASH`.
     pub(super) fn observe_snapshot(&mut self, repository: &'static str, path: &str, exists: bool, at_ms: u64) {
-        if !exists && (path.contains("/__info_") || path.starts_with("archive/")) {
+        if !exists && (path.contains("/__info_") || path.starts_with("archive/") && !path.starts_with("archive/cuts/"))
+        {
             self.shrunk_ms.insert(repository, at_ms);
         }
         if let Some((label, _)) = path.strip_prefix("holds/").and_then(|rest| rest.split_once('/'))

@@ -140,6 +140,9 @@ impl<'a> Series<'a> {
                     || later.iter().any(|one| contents(one).iter().all(has_rows)))
                 && !self.may_be_protected(snapshot)
                 && !self.may_be_base(snapshot)
+                && !(schedule.policies_since(self.since_ms()).any(Policy::verifies)
+                    && model.may_be_verified(snapshot, u64::MAX)
+                    && !later.iter().any(|one| model.is_verified(one, self.since_ms())))
                 && !later.first().is_some_and(|next| self.may_precede_loss(snapshot, next))
         };
         self.owned

@@ -3,7 +3,7 @@
 
 use super::steps::Taken;
 use super::{LONGEST_PAUSE_MS, Operator, now, parse_time};
-use crate::checks::{Check, Known};
+use crate::checks::Check;
 use crate::model::policy::duration_ms;
 use crate::model::snapshots::Snapshot;
 use crate::model::{DAY_MS, LONG_JUMP_MS, MAX_SKEW_MS, Model};
@@ -118,9 +118,10 @@ impl Verdict<'_> {
             let altered_ms = self.last_ms(&format!("SCHEDULE {} EVERY", schedule["Name"]));
             altered_ms < backup.written_ms + MINUTE_MS && now() + slack_ms < deadline_ms(schedule, altered_ms)
         };
-        if !late.is_empty() && late.iter().all(owes_nothing) {
-            Known::OVERDUE_AFTER_ALTER.occurred(format_args!("{row:?}"))?;
-        }
+        ensure!(
+            late.is_empty() || !late.iter().all(owes_nothing),
+            "false alarm: no run of the new interval was due: {row:?}"
+        );
         Ok(())
     }
 
@@ -143,7 +144,9 @@ impl Verdict<'_> {
                 self.active().count() < self.schedules.len()
                     || was_sent("PAUSE ", self.sent_ms.saturating_sub(LONGEST_PAUSE_MS + model.tolerance_ms()))
             }
-            "CANCELLED" => was_sent("CANCEL BACKUP", 0) || model.has_rolled_back,
+            "CANCELLED" => was_sent("CANCEL BACKUP", 0) || was_sent("CANCEL VERIFY", 0) || model.has_rolled_back,
+            "UNAVAILABLE" => model.has_lost_tablets || model.storms.disturbed(self.sent_ms, u64::MAX),
+            "SET_ASIDE" => model.has_rolled_back || model.has_lost_tablets,
             "CLOCK" => model.clock_error_ms > MAX_SKEW_MS || model.storms.skipped_since(0) > LONG_JUMP_MS,
             "UNWRITABLE" | "UNREADABLE" | "STALLED" => had_faults || was_sent("max_bytes_per_second", 0),
             _ => false,
@@ -174,6 +177,10 @@ impl Operator<'_> {
                 !causes.is_empty() || ["OK", "EMPTY"].contains(&row["Status"].as_str()),
                 "false alarm: no cause in {row:?}"
             );
+            ensure!(
+                causes.is_empty() == ["SAFE", "EMPTY"].contains(&row["Verdict"].as_str()),
+                "health: the verdict disagrees: {row:?}"
+            );
             // Almost any step can cause these two, so they are left to the check after the faults.
             for cause in causes.into_iter().filter(|cause| !["FAILING", "INCOMPLETE"].contains(cause)) {
                 ensure!(verdict.explains(cause), "false alarm: nothing explains {cause} in {row:?}");
@@ -186,6 +193,9 @@ impl Operator<'_> {
 
     /// Once the faults have stopped and its schedules have run again, a database is OK, unless its repositories have damage.
     pub(crate) async fn check_all_clear(&self) -> Result<()> {
+        if self.model().has_rolled_back {
+            self.dismiss_set_aside_rows().await?;
+        }
         if !self.remaining_alarms().await?.is_empty() && self.model().may_have_damage() {
             // Only a verification notices that damage has gone.
             for repository in REPOSITORIES {
@@ -200,6 +210,20 @@ impl Operator<'_> {
             Ok(Some(format!("{row:?}")))
         })
         .await
+    }
+
+    /// Rows that a metadata recovery has set aside are an alarm until the operator decides about them.
+    async fn dismiss_set_aside_rows(&self) -> Result<()> {
+        let (rows, dismissed) = self
+            .retry("set-aside rows are dismissed", async || {
+                Ok((self.health().await?, self.sql.rows("DISMISS SET ASIDE ROWS").await?))
+            })
+            .await?;
+        for row in rows.iter().filter(|row| dismissed.iter().any(|table| table["Database"] == row["DbName"])) {
+            ensure!(row["Cause"].contains("SET_ASIDE"), "health: {dismissed:?} were set aside, but {row:?}");
+            Check::HealthSetAside.passed();
+        }
+        Ok(())
     }
 
     /// The rows of the scheduled databases that are not OK, and have no lasting reason for that.
@@ -219,6 +243,9 @@ impl Operator<'_> {
                 None if model.has_other_damage => Check::AllClear.excuse("an interrupted job has left damage"),
                 None if row["Cause"].starts_with("FAILING") && row["DrillStatus"] == "FAILED" => {
                     Check::AllClear.excuse("a failed drill is not due again yet")
+                }
+                None if row["Cause"].starts_with("CANCELLED") && row["Detail"].contains("drill was cancelled") => {
+                    Check::AllClear.excuse("a cancelled drill is not due again yet")
                 }
                 None => alarms.push(row),
             }

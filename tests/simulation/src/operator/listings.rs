@@ -5,7 +5,7 @@ use super::{Operator, now, parse_time};
 use crate::checks::Check;
 use crate::model::snapshots::Snapshot;
 use crate::sql::Row;
-use crate::world::repository_named;
+use crate::world::{last_read_ms, repository_named};
 use anyhow::{Result, bail, ensure};
 
 impl Operator<'_> {
@@ -61,6 +61,15 @@ impl Operator<'_> {
         for row in rows.iter().filter(|row| row["State"] == "OK") {
             ensure!(self.existed_since(repository, &row["Snapshot"], sent_ms), "false OK: {repository} lacks {row:?}");
             let model = self.model();
+            if let Some(snapshot) = model.find(repository, &row["Snapshot"]).filter(|_| row["LastVerified"] != "NULL") {
+                let since_ms = parse_time(&row["LastVerified"])?.saturating_sub(model.tolerance_ms());
+                let unread = snapshot
+                    .needs
+                    .iter()
+                    .find(|path| path.starts_with("packs/") && last_read_ms(repository, path) < Some(since_ms));
+                ensure!(unread.is_none(), "verification: {unread:?} has not been read since the time in {row:?}");
+                Check::ReadBack.passed();
+            }
             let known = model
                 .find(repository, &row["Snapshot"])
                 .and_then(|one| model.known_damage_of(one, self.cluster.name, sent_ms));

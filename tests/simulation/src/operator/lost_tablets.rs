@@ -3,7 +3,7 @@
 
 use super::health::covers;
 use super::{Operator, Step, now, tolerate};
-use crate::checks::{Check, Known};
+use crate::checks::Check;
 use crate::cluster::{Node, Role};
 use crate::model::MAX_SKEW_MS;
 use crate::model::history::State;
@@ -87,11 +87,12 @@ impl Operator<'_> {
         self.model().has_lost_tablets = true;
         self.cluster.of(Role::Backend).for_each(Node::crash);
         if self.random.percent(50) {
-            self.world.skip(NOTICE_MS);
+            self.world.skip(NOTICE_MS - 1_000);
+            events::sleep(1_000).await;
             let rows = self.retry("health is shown", async || self.health().await).await?;
-            if let Some(row) = rows.iter().find(|row| row["DbName"] == database && row["Status"] == "OK") {
-                Known::UNREADABLE_TABLE_IS_OK.occurred(format_args!("{row:?}"))?;
-            }
+            let is_reported = |row: &crate::sql::Row| row["DbName"] == database && row["Cause"].contains("UNAVAILABLE");
+            ensure!(rows.iter().any(is_reported), "health: {database}.{table} cannot be read, but {rows:?}");
+            Check::HealthUnreadable.passed();
         }
         for backend in self.cluster.of(Role::Backend) {
             for replica in &replicas {

@@ -19,6 +19,7 @@ mod log;
 mod lost_tablets;
 mod notifications;
 mod points;
+mod recommended;
 mod repairs;
 mod repositories;
 mod restores;

@@ -66,6 +66,30 @@ impl Operator<'_> {
         Ok(())
     }
 
+    /// Drops a database that the recommended schedule has backed up. Two more runs must announce that exactly once.
+    pub(crate) async fn check_vanished_database(&self) -> Result<()> {
+        let name = self.new_name('v');
+        self.insist(&format!("CREATE DATABASE IF NOT EXISTS {name}")).await?;
+        self.insist(&format!("CREATE TABLE IF NOT EXISTS {name}.t (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1")).await?;
+        self.run_schedules().await?;
+        self.insist(&format!("DROP DATABASE {name} FORCE")).await?;
+        if !self.model().snapshots.iter().any(|one| one.info.database == name) {
+            return Ok(());
+        }
+        self.run_schedules().await?;
+        self.run_schedules().await?;
+        self.check_notifications().await?;
+        let mut events = webhook::messages();
+        events.retain(|one| {
+            one["type"] == "shrunk"
+                && one["data"]["database"] == name
+                && one["data"]["notification"] == self.permanent()
+        });
+        ensure!(events.len() == 1, "events: {name} has vanished, but the events are {events:?}");
+        Check::Vanished.passed();
+        Ok(())
+    }
+
     /// Every alarming event so far has a cause. The ends of failed jobs are judged with those jobs.
     pub(crate) fn check_alarms(&self) -> Result<()> {
         let model = self.model();
@@ -77,8 +101,30 @@ impl Operator<'_> {
                 .as_millisecond()
                 .cast_unsigned();
             let (data, latest_ms) = (&message["data"], at_ms + model.tolerance_ms());
+            let text = message["text"].as_str().unwrap_or_default();
             let (check, has_cause) = match message["type"].as_str().unwrap_or_default() {
                 "weakened" => (Check::Weakened, self.has_weakened(&model, data, at_ms)),
+                "damaged" if text.contains("tablet(s) cannot be read") => (
+                    Check::Alarm,
+                    model.has_lost_tablets
+                        || model.storms.disturbed(at_ms.saturating_sub(model.tolerance_ms()), latest_ms),
+                ),
+                "damaged" if text.contains("SET ASIDE") => {
+                    (Check::Alarm, model.has_rolled_back || model.has_lost_tablets)
+                }
+                "shrunk" if data["job_id"].is_null() => {
+                    let name = data["database"].as_str().unwrap_or_default();
+                    let mut states = Vec::from_iter(
+                        model
+                            .databases
+                            .iter()
+                            .filter(|one| one.cluster == self.cluster.name)
+                            .flat_map(|one| one.during(at_ms.saturating_sub(model.tolerance_ms()), latest_ms)),
+                    );
+                    // The databases that restores create are not in the model, and are all dropped.
+                    states.retain(|state| state.name == name);
+                    (Check::Alarm, states.is_empty() || states.iter().any(|state| state.tables.is_empty()))
+                }
                 "damaged" => (Check::Alarm, model.may_have_damage()),
                 "shrunk" => (Check::Alarm, model.may_have_lost_rows(data["label"].as_str().unwrap_or_default())),
                 "stalled" => (Check::Alarm, model.storms.disturbed(0, latest_ms) || model.may_have_damage()),

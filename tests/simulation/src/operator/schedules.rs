@@ -221,6 +221,7 @@ impl Operator<'_> {
         if !self.is_recommended && self.random.percent(60) {
             let mut changes = keep_properties("", [self.random.between(1, 2), 0, 0, 0, 0, 0]);
             changes.extend(properties(&[("continuous", "1 SECOND"), ("continuous_retention", "3 DAY")]));
+            changes.extend(properties(&[("verify_every", self.random.one_of(["", "5 DAY"]))]));
             self.set_policy(&name, changes).await?;
             self.run_schedules().await?;
         }

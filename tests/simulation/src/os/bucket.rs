@@ -15,6 +15,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+const FOOTER_BYTES: usize = 64;
+
 /// How a bucket misbehaves.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Faults {
@@ -59,6 +61,8 @@ pub(crate) struct Bucket {
     pub(super) objects: MemoryStore,
     pub(crate) faults: Mutex<Faults>,
     pub(crate) has_object_lock: AtomicBool,
+    /// When more than the footer of each pack was last read.
+    pub(crate) reads: Mutex<BTreeMap<String, u64>>,
     locks: Mutex<BTreeMap<String, Locks>>,
     /// The byte of each damaged object that reads wrongly, or `None` if the object is lost.
     damage: Mutex<BTreeMap<String, Option<u64>>>,
@@ -160,6 +164,9 @@ impl Bucket {
         let start = range.as_ref().map_or(0, |range| range.start);
         let chunks: Vec<Bytes> = at_once(async { self.objects.get(path, range).await?.try_collect().await })?;
         let mut bytes = chunks.concat();
+        if path.contains("/packs/") && bytes.len() > FOOTER_BYTES {
+            lock(&self.reads).insert(path.to_owned(), clock::true_ms());
+        }
         let flipped = lock(&self.damage).get(path).and_then(|at| (*at)?.checked_sub(start));
         if let Some(byte) = flipped.and_then(|at| bytes.get_mut(at as usize)) {
             *byte ^= 1;

@@ -1,7 +1,7 @@
 //! Mistakes that a run can plant in Coffer, to prove that the checks notice them.
 //!
 //! Most are made outside the product: `store` changes what the storage does, and `sql/planted.rs` changes statements and
-//! replies. The last three are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
+//! replies. The last four are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
 
 pub(crate) mod store;
 
@@ -67,6 +67,8 @@ pub(crate) enum Plant {
     HoldKeepsWholeArchive,
     /// Retention does not follow a renamed database.
     RetentionIgnoresRename,
+    /// Retention lets an unverified snapshot replace the last verified one.
+    UnverifiedReplacesVerified,
 }
 
 static ACTIVE: OnceLock<Plant> = OnceLock::new();
@@ -90,7 +92,7 @@ impl Plant {
         match self {
             Plant::RestoreChangesNothing => "acknowledged rows",
             Plant::RestoreInPlaceFails | Plant::DamageFailsRestores => "snapshots",
-            Plant::DamageExpiresSnapshots => "retention",
+            Plant::DamageExpiresSnapshots | Plant::UnverifiedReplacesVerified => "retention",
             Plant::AsOfEndsShort => "archive",
             Plant::CopyOmitsChanges => "damage",
             Plant::CopyDoesNothing => "copies",

@@ -89,7 +89,7 @@ impl Scenario<'_> {
         operator.check_remedy(&loss, &expected).await
     }
 
-    async fn pass(&self, ms: u64) -> Result<()> {
+    pub(super) async fn pass(&self, ms: u64) -> Result<()> {
         self.world.skip(ms);
         events::sleep(WAKE_UP_MS).await;
         self.both(async |operator| operator.wait_for_schedules().await).await?;
@@ -138,7 +138,8 @@ impl Scenario<'_> {
             }
             Check::ManyRuns.passed();
         }
-        operator.check_archive_reach(calm_ms).await
+        operator.check_archive_reach(calm_ms).await?;
+        if operator.is_recommended { operator.check_vanished_database().await } else { Ok(()) }
     }
 
     /// A repository gets an index, which is then damaged or deleted. That must change no restore.

@@ -29,6 +29,8 @@ const WAKE_UP_MS: u64 = 500;
 /// A day of a long run ends once nothing has been written to storage for this long, or after the longest time.
 const QUIET_MS: u64 = 400;
 const LONGEST_DAY_MS: u64 = 5_000;
+/// With `--recommended`, the machines are suspended between runs for this long, so the hourly schedule runs six times a day.
+const RUN_INTERVAL_MS: u64 = DAY_MS / 6;
 
 struct Scenario<'a> {
     world: &'a World,
@@ -48,16 +50,20 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     let mut faults = Faults::new(&world);
     try_join_all(world.clusters.iter().map(|cluster| cluster.form())).await?;
-    let operators = world
-        .clusters
-        .each_ref()
-        .map(|cluster| Operator::new(&world, cluster, cluster.name == "a" && seed.is_multiple_of(RECOMMENDED_EVERY)));
+    let operators = world.clusters.each_ref().map(|cluster| {
+        Operator::new(
+            &world,
+            cluster,
+            cluster.name == "a" && (arguments.recommended || seed.is_multiple_of(RECOMMENDED_EVERY)),
+        )
+    });
     let scenario = Scenario { world: &world, operators, random };
     for operator in &scenario.operators {
         operator.set_up().await?;
     }
     let course = Box::pin(async {
         match days {
+            _ if arguments.recommended => return scenario.recommended(days).await,
             0 => scenario.short(&mut faults).await?,
             _ => scenario.long(&mut faults, days).await?,
         }
@@ -124,6 +130,29 @@ impl Scenario<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The first cluster changes its tables between the runs of the recommended schedule, and the second restores them.
+    async fn recommended(&self, days: u64) -> Result<()> {
+        let [operator, other] = &self.operators;
+        self.world.skip(RUN_INTERVAL_MS / 2);
+        operator.create_daily_schedule().await?;
+        operator.run_schedules().await?;
+        let start_ms = clock::true_ms();
+        for _ in 0..days {
+            for _ in 0..DAY_MS / RUN_INTERVAL_MS {
+                operator.attempt(Step::Insert).await?;
+                operator
+                    .attempt(self.random.one_of([Step::Insert, Step::Update, Step::Delete, Step::Overwrite]))
+                    .await?;
+                self.pass(RUN_INTERVAL_MS).await?;
+            }
+            operator.check_recommended(start_ms, RUN_INTERVAL_MS).await?;
+            other.restore_last_week(operator, start_ms).await?;
+            removals::check(self.world)?;
+        }
+        operator.check_vanished_database().await?;
+        operator.check_alarms()
     }
 
     /// Every job ends, every schedule catches up, and what is listed restores.

@@ -7,6 +7,7 @@ use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::{Command, Outcome};
+use coffer_fe_meta::error::number::DATABASE_EXISTS;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_raft::preparatory;
@@ -52,6 +53,7 @@ pub(crate) async fn record(context: &Context, loaded: Loaded<'_>) -> Result<Reco
     if loaded.request.options.timestamp.is_empty() {
         done.info = format!("Restoring snapshot {snapshot} UTC");
     }
+    let is_recovery = loaded.request.is_recovery;
     let mut prepared = loaded.plan(context)?;
     if let Some(create) = prepared.new_database.take() {
         prepared.check()?;
@@ -59,10 +61,19 @@ pub(crate) async fn record(context: &Context, loaded: Loaded<'_>) -> Result<Reco
         done.info = format!("Restoring snapshot {snapshot} UTC into new database '{name}'");
         // Mark this as a preliminary change (`preparatory`). Otherwise a retry after a failover would see the new database
         // and treat the whole statement as done.
-        let Outcome::Created(db) = preparatory(context.meta.propose(create)).await? else {
-            return Err(Error::bug("creating a database returned no id"));
+        prepared.new.db = match preparatory(context.meta.propose(create)).await {
+            Ok(Outcome::Created(db)) => DbId(db),
+            Ok(_) => return Err(Error::bug("creating a database returned no id")),
+            // RESTORE ALL DATABASES fills an empty database, even one that was created just now.
+            Err(error) if is_recovery && error.number() == DATABASE_EXISTS => {
+                let database = context.meta.view(|state| state.database(name).cloned())?;
+                if database.tables.len() + database.views.len() > 0 {
+                    return Err(Error::conflict("it was created meanwhile, with a table or view"));
+                }
+                database.id
+            }
+            Err(error) => return Err(error),
         };
-        prepared.new.db = DbId(db);
     }
     done.info
         .extend(prepared.archived_until_ms().map(|ms| format!(", with the archived changes up to {}", exact_time(ms))));

@@ -15,15 +15,17 @@ use crate::schedule::destination::Destination;
 use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
+use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_repo::points::Archives;
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
 use coffer_repo::{Listed, Repository, SnapshotId, Tally};
-use coffer_stdx::Result;
 use coffer_stdx::error::Context as _;
 use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, Result};
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -45,6 +47,8 @@ pub(crate) struct Evidence<'a> {
     /// This and `checks` are read when the first database needs them.
     archives: OnceCell<Result<Archives>>,
     checks: OnceCell<Result<QuickChecks>>,
+    /// The first object that could not be read, and for which the plans keep an older snapshot.
+    pub(super) refusal: OnceLock<Error>,
 }
 
 fn time_for(labels: usize) -> Duration {
@@ -59,7 +63,15 @@ impl<'a> Evidence<'a> {
         let (listed, infos) = within_more(REPOSITORY, time_for(labels.count()), labels.starting_with(&prefix)).await?;
         // An unmounted file system lists as empty.
         within(REPOSITORY, open.check_there()).await?;
-        Ok(Evidence { destination, open, listed, infos, archives: OnceCell::new(), checks: OnceCell::new() })
+        Ok(Evidence {
+            destination,
+            open,
+            listed,
+            infos,
+            archives: OnceCell::new(),
+            checks: OnceCell::new(),
+            refusal: OnceLock::new(),
+        })
     }
 
     pub(super) async fn archives(&self) -> Result<&Archives> {
@@ -132,8 +144,26 @@ impl<'a> Evidence<'a> {
     async fn is_usable(&self, id: &SnapshotId) -> Result<bool> {
         match self.check(id.label()).await {
             Err(error) if error.kind().is_transient() => Err(error),
-            checked => Ok(matches!(checked, Ok(None))),
+            Err(error) => {
+                self.refusal
+                    .get_or_init(|| error.while_doing(&format!("check snapshot {id}, so an older one was kept")));
+                Ok(false)
+            }
+            Ok(damage) => Ok(damage.is_none()),
         }
+    }
+
+    /// The damage that the checks have found, and that the repository does not record.
+    pub(super) fn damage(&self) -> Vec<UnrecordedDamage> {
+        let entry = |found: Finding| {
+            let listed = self.listed.iter().filter(|one| found.snapshots.contains(&one.entry.label));
+            UnrecordedDamage {
+                pack: self.open.layout().parse_pack(&found.object).map(|pack| pack.to_string()),
+                timestamp: listed.map(|one| one.entry.timestamp.clone()).max().unwrap_or_default(),
+                labels: found.snapshots.into_iter().collect(),
+            }
+        };
+        self.checks.get().into_iter().flatten().flat_map(QuickChecks::unrecorded).map(entry).collect()
     }
 
     async fn plan_series(&self, destination: Destination<'_>, newest: &Success, series: Vec<Candidate>) -> Plan {
@@ -173,10 +203,17 @@ impl<'a> Evidence<'a> {
             let successors = Vec::from_iter(plan.successors().into_iter().cloned());
             if let Some(retention_ms) = promise_ms(self.destination.schedule) {
                 let (destination, open, archives) = (self.destination, &self.open, self.archives().await?);
-                bases = Promise { destination, open, archives, retention_ms, newest_ms: newest.time_ms }
-                    .keep(&mut plan)
-                    .boxed()
-                    .await?;
+                bases = Promise {
+                    destination,
+                    open,
+                    archives,
+                    retention_ms,
+                    newest_ms: newest.time_ms,
+                    refusal: &self.refusal,
+                }
+                .keep(&mut plan)
+                .boxed()
+                .await?;
             }
             for id in successors.iter().chain(&bases.relied_on) {
                 if read.insert(id.clone()) && tally::readable(within(REPOSITORY, self.infos.read(id)).await)?.is_none()
@@ -213,7 +250,7 @@ impl<'a> Evidence<'a> {
             return Ok(protected);
         }
         if let Some(originals) = self.destination.originals() {
-            let holds = holds_in(context, originals).await;
+            let holds = holds_in(context, originals, &ids).await;
             protected.held_originals =
                 holds.context(|| "all copies were kept, because the holds of their originals cannot be read")?;
         }
@@ -226,8 +263,7 @@ impl<'a> Evidence<'a> {
     }
 }
 
-async fn holds_in(context: &Context, destination: Destination<'_>) -> Result<BTreeSet<SnapshotId>> {
+async fn holds_in(context: &Context, destination: Destination<'_>, ids: &[SnapshotId]) -> Result<BTreeSet<SnapshotId>> {
     let open = within(REPOSITORY, context.open(destination.repository()?)).await?;
-    let held = within(REPOSITORY, open.holds()).await?;
-    within(REPOSITORY, open.check_there()).await.map(|()| held)
+    within(REPOSITORY, open.possibly_held(ids).boxed()).await
 }

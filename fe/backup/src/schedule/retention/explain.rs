@@ -2,7 +2,7 @@
 
 use super::evidence::Evidence;
 use super::plan::{Decision, Plan, Reason};
-use super::promise::only_attached;
+use super::promise::lingering;
 use crate::context::Context;
 use crate::repository::points::READ_TIMEOUT;
 use crate::repository::prune_advice::{Advice, promise_ms};
@@ -120,6 +120,7 @@ fn describe(reason: &Reason, role: Role) -> String {
         Reason::LastWithRows => "it is the last snapshot with rows",
         Reason::LastWithPartition => "it is the last snapshot with a partition that has lost tablets",
         Reason::LastWhole => "it is the last snapshot from before tablets were lost",
+        Reason::LastVerified => "verify_every: it is the last snapshot whose data were all verified",
         Reason::AwaitsSegment => "continuous_retention: the changes after it have not arrived yet",
         Reason::StartsArchive => "continuous_retention: changes of that period are restored from it",
         Reason::OriginalHeld => "its original is on hold",
@@ -151,7 +152,7 @@ async fn range_rows(
     };
     let expiring = BTreeSet::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| one.id.clone()));
     let remover = context.meta.view(|state| context.shared.lease_attempts.remover(state, now_ms()));
-    let open = &evidence.open.clone().with_prune_advice(Advice::new(state, Arc::default(), only_attached(plans)));
+    let open = &evidence.open.clone().with_prune_advice(Advice::new(state, Arc::default(), lingering(plans)));
     let expiry = &open.preview_segment_expiry(&remover, &expiring, adjust).await?;
     let mut reading = Vec::new();
     for archive in archives {

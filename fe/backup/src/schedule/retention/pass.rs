@@ -3,11 +3,11 @@
 
 use super::evidence::Evidence;
 use super::plan::Plan;
-use super::promise::only_attached;
+use super::promise::lingering;
 use super::series::Candidate;
 use crate::context::Context;
 use crate::log::Deletion;
-use crate::repository::removal;
+use crate::repository::{findings, removal};
 use crate::schedule::destination::{Destination, Report, Role};
 use crate::schedule::ownership;
 use coffer_fe_cluster::repositories::{numbered, within_more};
@@ -70,12 +70,14 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     let evidence = Evidence::list(context, destination).await?;
     let plans = evidence.plans(context, destination.newest()).await?;
     plans.iter().flat_map(|plan| &plan.problem).for_each(|problem| report.add(problem));
+    findings::note_damage(context, record.id, evidence.damage()).await?;
     // After a problem, such as a missing newest snapshot, the listing may be incomplete.
     let change = ownership::ledger_change(destination, &evidence.listed).filter(|_| report.error.is_none());
     if let Some(command) = change.and_then(|change| destination.record_listing(change, report, now_ms())) {
         context.meta.view(|state| check_current(state, destination.schedule))?;
         context.meta.propose(command).await?;
     }
+    evidence.refusal.get().into_iter().for_each(|refusal| report.add(refusal));
     for (one, decision) in plans.iter().flat_map(|plan| &plan.decisions) {
         tracing::debug!(schedule = %destination.schedule.spec.name, role = ?destination.role, snapshot = %one.id, ?decision, "retention planned");
     }
@@ -85,7 +87,7 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     }
     drop(registration);
     // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
-    match removal::prune_with(context, record, false, only_attached(&plans)).await?.problems.first() {
+    match removal::prune_with(context, record, false, lingering(&plans)).await?.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
         None => Ok(()),
     }

@@ -52,6 +52,8 @@ pub(crate) enum Reason {
     LastWithPartition,
     /// All later snapshots lack partitions because tablets were lost.
     LastWhole,
+    /// The schedule has `verify_every`, and no later snapshot has been read back in full.
+    LastVerified,
     /// `continuous_retention` is set, and the archived changes after it have not reached this repository yet.
     AwaitsSegment,
     /// `continuous_retention` is set, and archived changes of that period are restored from it.
@@ -127,7 +129,7 @@ pub(crate) struct Plan {
 /// that it keeps.
 type Ground = for<'a> fn(&[&'a Candidate], Rules<'_>) -> Vec<&'a Candidate>;
 
-const GROUNDS: [(Reason, Ground); 8] = [
+const GROUNDS: [(Reason, Ground); 9] = [
     (Reason::NoRules, no_rules),
     (Reason::Newest, newest),
     (Reason::Held, held),
@@ -136,6 +138,7 @@ const GROUNDS: [(Reason, Ground); 8] = [
     (Reason::LastWithRows, last_with_rows),
     (Reason::LastWithPartition, last_with_partition),
     (Reason::LastWhole, last_whole),
+    (Reason::LastVerified, last_verified),
 ];
 
 impl Plan {
@@ -227,11 +230,14 @@ impl Plan {
         self.decisions.iter().rev().filter(|(_, decision)| *decision == Decision::Expire).map(|(one, _)| one)
     }
 
-    /// The snapshots that take the place of the expiring ones: for each, the next newer intact one that stays.
+    /// The snapshots that take the place of the expiring ones: for each, the next newer intact one that stays, and for
+    /// a verified one the newest that is verified.
     pub(crate) fn successors(&self) -> Vec<&SnapshotId> {
         let intact = Vec::from_iter(self.decisions.iter().filter(|(one, _)| one.is_intact()));
         let pairs = intact.windows(2).filter(|pair| pair[0].1 != Decision::Expire && pair[1].1 == Decision::Expire);
-        pairs.map(|pair| &pair[0].0.id).collect()
+        let verified =
+            intact.iter().find(|(one, _)| one.is_verified).filter(|_| self.expiring().any(|one| one.is_verified));
+        pairs.map(|pair| &pair[0]).chain(verified).map(|(one, _)| &one.id).collect()
     }
 
     fn keep(&mut self, reason: &Reason, kept: &[&Candidate]) {
@@ -339,6 +345,17 @@ fn last_with_partition<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Ca
 /// Partitions are matched by name, so after a rename [`last_with_partition`] may miss the right snapshot.
 fn last_whole<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> {
     up_to_first(undamaged(series).filter(|one| one.lost.is_empty()), Candidate::is_intact)
+}
+
+/// A verified snapshot that lacks partitions does not replace a whole one.
+fn last_verified<'a>(series: &[&'a Candidate], _: Rules<'_>) -> Vec<&'a Candidate> {
+    let verified = || {
+        series
+            .iter()
+            .copied()
+            .filter(|one| one.is_verified && one.is_intact() && !is_planted("unverified-replaces-verified"))
+    };
+    verified().next().into_iter().chain(verified().find(|one| one.lost.is_empty())).collect()
 }
 
 fn original_is_held(one: &Candidate, protected: &Protected) -> bool {

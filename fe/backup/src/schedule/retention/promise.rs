@@ -8,8 +8,9 @@ use coffer_fe_cluster::repositories::within;
 use coffer_proto::ids::DbId;
 use coffer_repo::points::{AgedSegment, Archives, SegmentEnd};
 use coffer_repo::{Repository, SnapshotId};
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
 pub(super) struct Promise<'a> {
     pub(super) destination: Destination<'a>,
@@ -18,6 +19,8 @@ pub(super) struct Promise<'a> {
     pub(super) retention_ms: u64,
     /// The time of the database's newest backup.
     pub(super) newest_ms: u64,
+    /// Gets the first error from reading a record.
+    pub(super) refusal: &'a OnceLock<Error>,
 }
 
 impl Promise<'_> {
@@ -71,7 +74,7 @@ impl Promise<'_> {
     async fn end_of(&self, segment: &AgedSegment) -> Result<Option<SegmentEnd>> {
         match within("the repository", self.open.segment_end(segment)).await {
             Err(error) if !error.kind().is_transient() => {
-                tracing::warn!(segment = %segment.head().id, %error, "retention cannot read a segment, and keeps its snapshot");
+                self.refusal.get_or_init(|| error.while_doing("read an archived change, so its snapshot was kept"));
                 Ok(None)
             }
             read => read.map(Some),
@@ -98,8 +101,11 @@ impl Promise<'_> {
     }
 }
 
-/// The snapshots that only an attachment keeps. Like held ones, they do not keep the archive for ever.
-pub(super) fn only_attached(plans: &[Plan]) -> BTreeSet<SnapshotId> {
+/// The snapshots that stay only because they are attached or the last verified. Like held ones,
+/// they do not keep the archive for ever.
+pub(super) fn lingering(plans: &[Plan]) -> BTreeSet<SnapshotId> {
     let all = plans.iter().flat_map(|plan| &plan.decisions);
-    all.filter(|(_, decision)| *decision == Decision::Keep(Reason::Attached)).map(|(one, _)| one.id.clone()).collect()
+    all.filter(|(_, decision)| matches!(decision, Decision::Keep(Reason::Attached | Reason::LastVerified)))
+        .map(|(one, _)| one.id.clone())
+        .collect()
 }

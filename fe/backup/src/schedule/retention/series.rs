@@ -26,6 +26,8 @@ pub struct Candidate {
     pub(super) date: Date,
     pub(super) integrity: Integrity,
     pub(super) is_held: bool,
+    /// Whether the schedule has `verify_every`, and every byte of the snapshot has been read back.
+    pub(super) is_verified: bool,
     /// Whether it only counts in this series, because another destination decides when it expires.
     pub(super) is_guest: bool,
     /// `None` if unknown. A listing cannot tell whether DELETEs left any rows, so a pass checks before it deletes.
@@ -67,11 +69,24 @@ pub(crate) fn of(
     }
     let unmarked = RecoveryPoints::of_snapshots(listed);
     let out_of_order = BTreeSet::from_iter(unmarked.iter().filter(|one| one.misdated).map(|one| &one.snapshot));
+    let verified = listed.iter().filter(|one| one.health.verified_ms > 0 && destination.schedule.spec.verifies());
+    let verified = BTreeSet::from_iter(verified.flat_map(|one| &one.summary).map(|summary| &summary.id));
     let series = |mut points: Vec<&RecoveryPoint>| {
         points.sort_by_key(|point| Reverse(sequence(point)));
         let runs = points.iter().map(|point| Run { point, is_out_of_order: out_of_order.contains(&point.snapshot) });
         let dated = points.iter().zip(Dating::by_log(destination.state).of_runs(runs));
-        dated.map(|(point, date)| candidate(destination, &members, summaries[&point.snapshot], point, date)).collect()
+        dated
+            .map(|(point, date)| {
+                candidate(
+                    destination,
+                    &members,
+                    summaries[&point.snapshot],
+                    point,
+                    date,
+                    verified.contains(&point.snapshot),
+                )
+            })
+            .collect()
     };
     all.into_iter().map(|(database, points)| (database, series(points))).collect()
 }
@@ -92,6 +107,7 @@ fn candidate(
     summary: &SnapshotSummary,
     point: &RecoveryPoint,
     date: Date,
+    is_verified: bool,
 ) -> Candidate {
     let label = summary.id.label();
     let is_all_deleted = ledger.is_some_and(|ledger| ledger.is_all_deleted(label));
@@ -109,6 +125,7 @@ fn candidate(
             None => Integrity::Intact,
         },
         is_held: point.held,
+        is_verified,
         is_guest: members.is_guest(summary),
         has_rows: Some(summary.new_bytes + summary.reused_bytes > 0 && !is_all_deleted),
         lost: point.lost.clone(),

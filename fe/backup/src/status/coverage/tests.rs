@@ -113,6 +113,7 @@ fn every_way_to_fail_has_its_cause_and_is_not_ok() {
     let (state, newest) = backed_up();
     let assessed = |state: &State, faults: &BTreeMap<RepositoryId, String>| {
         let observed = Observed {
+            unreadable: Unreadable::default(),
             newest: Some(newest.clone()),
             gone: Vec::new(),
             lost_globals: &BTreeSet::new(),
@@ -163,7 +164,14 @@ fn a_snapshot_limits_the_loss_only_if_it_is_intact_and_in_the_past() {
         });
         change(&mut newest.listed);
         let (lost_globals, faults) = (&BTreeSet::new(), &BTreeMap::new());
-        let observed = Observed { newest: Some(newest), gone: Vec::new(), lost_globals, faults, now_ms: 3 * HOUR };
+        let observed = Observed {
+            unreadable: Unreadable::default(),
+            newest: Some(newest),
+            gone: Vec::new(),
+            lost_globals,
+            faults,
+            now_ms: 3 * HOUR,
+        };
         let health = assess(&state, database(&state), observed);
         crate::status::unsaved::of(&state, database(&state), &health, 3 * HOUR).map(|unsaved| unsaved.age_ms)
     };
@@ -181,6 +189,7 @@ fn a_good_newest_backup_hides_no_other_trouble() {
     let (state, newest) = backed_up();
     let causes = |state: &State, newest: Option<&Newest>, gone: &[Candidate]| {
         let observed = Observed {
+            unreadable: Unreadable::default(),
             newest: newest.cloned(),
             gone: gone.to_vec(),
             lost_globals: &BTreeSet::new(),
@@ -232,5 +241,30 @@ fn a_long_clock_jump_is_a_warning_until_it_is_corrected() {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         coffer_fe_meta::apply::apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command });
         assert_eq!(Vec::from_iter(clock_steps(&state, now_ms).map(|found| (found.status, found.cause))), expected);
+    }
+}
+
+#[test]
+fn a_new_interval_raises_no_alarm_and_clears_none() {
+    use coffer_fe_meta::command::{Command, ScheduleChange};
+    const MINUTE: u64 = 60_000;
+    let (state, newest) = backed_up();
+    // The minutes after an hourly backup at which the interval is changed, and after which the backup is overdue.
+    for (changes, deadline) in [(&[30][..], 36), (&[30, 33], 39), (&[30, 35], 36), (&[120], 120), (&[9; 8], 9)] {
+        let mut state = with_schedule(&state, &newest, "HOUR", false, Selection::default());
+        state.rules = coffer_fe_meta::feature_version::KNOWN;
+        state.ledgers.insert("s".to_owned(), Default::default());
+        for (minute, (count, unit)) in changes.iter().zip([(4, "MINUTE"), (240, "SECOND")].into_iter().cycle()) {
+            let change = ScheduleChange::Alter {
+                timing: Some(Timing::Every { count, unit: unit.to_owned() }),
+                properties: BTreeMap::new(),
+            };
+            let now_ms = newest.backup.finished_ms + minute * MINUTE;
+            coffer_fe_meta::apply::apply(&mut state, &Command::Schedule { id: "s".to_owned(), change, now_ms });
+        }
+        assert_eq!(status(&state, &newest, deadline * MINUTE + 2_000), Status::Overdue, "{changes:?}");
+        if changes.last() < Some(&deadline) {
+            assert_eq!(status(&state, &newest, deadline * MINUTE - 2_000), Status::Ok, "{changes:?}");
+        }
     }
 }

@@ -19,7 +19,7 @@ const BATCH_TABLETS: usize = 256;
 /// How long a backend may take to start sending its inventory; the same as for answering Hello.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a request that reads or moves tablets.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Client {
     grpc: RecoveryClient<Channel>,
@@ -137,7 +137,11 @@ pub(super) fn too_old() -> Error {
     )
 }
 
-async fn call<T>(peer: &str, timeout: Duration, request: impl Future<Output = Result<T, Status>>) -> Result<T> {
+pub(super) async fn call<T>(
+    peer: &str,
+    timeout: Duration,
+    request: impl Future<Output = Result<T, Status>>,
+) -> Result<T> {
     let late = |_| Error::unavailable(format!("{peer}: no answer within {} s", timeout.as_secs()));
     tokio::time::timeout(timeout, request).await.map_err(late)?.map_err(|error| status::from_status(&error, peer))
 }

@@ -1,12 +1,14 @@
 //! Admission of a backend. Before its control stream opens, the leader compares its replicas with the metadata and,
 //! after a metadata recovery, reconciles them. Until then the backend counts as down and gets no loads or jobs.
 //!
-//! Only the `Settlement` (the decision on partition versions) is replicated. Every other step is planned from a fresh
+//! Only the `Settlement` (the decision on partition versions) and the list of set-aside rows are replicated.
+//! Every other step is planned from a fresh
 //! listing of the backend's tablets, so it is simply repeated after a crash of either side.
 
 mod client;
 mod columns;
 mod plan;
+pub mod set_aside;
 
 use client::{Client, too_old};
 use coffer_fe_meta::command::{Command, Settlement};
@@ -68,6 +70,7 @@ impl Admission {
         client.set_aside(&plan::to_set_aside(&state, backend, &first)).await?;
         let second = client.survey(&state).await?;
         client.reinstate(&state, plan::to_reinstate(&state, &second)).await?;
+        set_aside::record(meta, backend, address, BTreeSet::new()).await?;
         client.finish(&inventory).await?;
         tracing::info!(%backend, epoch, "reconciled a backend with the recovered metadata");
         Ok(())

@@ -2,7 +2,7 @@
 
 mod verdict;
 
-use super::protection::{self, TABLETS};
+use super::protection;
 use super::repair_button;
 use crate::cluster::{Row, Table};
 use crate::console::Visit;
@@ -51,33 +51,27 @@ async fn read_all(visit: &Visit, statements: &[&str], is_large: bool) -> Result<
 
 async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     let unfinished = sql::job_list(&[("activity", UNFINISHED), ("limit", &(MAX_JOBS + 1).to_string())])?;
-    let statements = Vec::from_iter(
-        [PROTECTION, TABLETS, &unfinished].into_iter().chain(CHECKS.iter().map(|check| check.statement)),
-    );
+    let statements =
+        Vec::from_iter([PROTECTION, &unfinished].into_iter().chain(CHECKS.iter().map(|check| check.statement)));
     let Some(results) = read_all(visit, &statements, is_large).await? else { return Ok(None) };
     let results: HashMap<&str, Result<Arc<Table>>> = statements.into_iter().zip(results).collect();
     // A failed statement leaves its table empty, and is reported as a finding below. If jobs cannot be listed, the check
     // for stalled jobs fails too and reports it.
     let or_empty = |sql: &str| results[sql].clone().unwrap_or_default();
-    let (protection, tablets, jobs, standbys) =
-        (results[PROTECTION].clone()?, or_empty(TABLETS), or_empty(&unfinished), or_empty(STANDBYS));
-    let mut findings: Vec<Finding> =
-        CHECKS.iter().filter_map(|check| check.finding(&results[check.statement])).collect();
-    findings.extend(
-        results[TABLETS].as_ref().err().map(|error| Finding::unknown("Tables that cannot be read", error, "/nodes")),
-    );
-
-    let unreadable = protection::unreadable(&tablets);
-    let database = |row| {
-        let unreadable = unreadable.get(Row::get(row, "DbName")).copied().unwrap_or(0);
-        Database { row, unreadable, tone: protection::tone(row, unreadable) }
-    };
+    let (protection, jobs, standbys) = (results[PROTECTION].clone()?, or_empty(&unfinished), or_empty(STANDBYS));
+    let findings: Vec<Finding> = CHECKS.iter().filter_map(|check| check.finding(&results[check.statement])).collect();
+    let database = |row| Database { row, tone: protection::tone(row) };
     let mut all: Vec<Database<'_>> = protection.rows().map(database).collect();
-    all.sort_by_key(|one| (one.unreadable == 0, one.tone != Tone::Bad));
+    all.sort_by_key(|one| (!protection::is_unreadable(one.row), one.tone != Tone::Bad));
     let part = visit.fields.get("find").trim().to_lowercase();
     let found: Vec<Database<'_>> =
         all.iter().copied().filter(|one| one.row.get("DbName").to_lowercase().contains(&part)).collect();
     let (shown, pages) = layout::paged(visit, "/", &found);
+    let mut first_of_group = HashMap::new();
+    let rows = Vec::from_iter(shown.iter().map(|Database { row, .. }| {
+        let first = *first_of_group.entry(protection::problem_group(*row)).or_insert(row.get("DbName"));
+        cells(visit, *row, Some(first).filter(|first| *first != row.get("DbName")))
+    }));
     let [loss, copy, restore] = protection::QUESTIONS;
     Ok(Some(html! {
         @if !all.is_empty() || !findings.is_empty() { (verdict::render(&all, &findings)) }
@@ -91,7 +85,7 @@ async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
         } @else {
             h2 { "Databases" }
             @if found.is_empty() { p.muted { "No database has such a name." } }
-            @else { (layout::table(["Database", "Status", loss, copy, restore, "Actions"], shown.iter().map(|one| cells(visit, *one)))) }
+            @else { (layout::table(["Database", "Status", loss, copy, restore, "Actions"], rows.into_iter())) }
             (pages)
         }
         @if !standbys.is_empty() {
@@ -101,7 +95,7 @@ async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     }))
 }
 
-fn cells(visit: &Visit, Database { row, unreadable, .. }: Database<'_>) -> [Markup; 6] {
+fn cells(visit: &Visit, row: Row<'_>, explained_by: Option<&str>) -> [Markup; 6] {
     let (name, repository) = (row.get("DbName"), row.get("Repository"));
     let (timeline, place) = (url("/timeline", &[("database", name)]), [("database", name), ("repository", repository)]);
     let can_repair = row.get("Status") == "DAMAGED" && row.optional("SnapshotBytes").is_some();
@@ -111,13 +105,13 @@ fn cells(visit: &Visit, Database { row, unreadable, .. }: Database<'_>) -> [Mark
             a href=(timeline) aria-label={ "Timeline of " (name) } { strong { (text::wrap(name)) } }
             small { (layout::bytes(row.number("DataBytes").unwrap_or(0))) }
         },
-        protection::status(row, unreadable),
+        protection::status(row, explained_by),
         loss,
         copy,
         restore,
         html! {
             div.buttons {
-                (protection::lost_tablets_button(row, unreadable))
+                (protection::lost_tablets_button(row))
                 @if can_repair { (repair_button(visit, repository, row.get("Snapshot"), row.get("Timestamp"))) }
                 (layout::link_button("/backup", &place, "Back up now", name))
                 a.button href=(timeline) aria-label={ "Restore: " (name) } { "Restore" }

@@ -3,6 +3,7 @@
 use crate::cluster::{Row, Table};
 use crate::job::Job;
 use crate::layout::Tone;
+use crate::pages::protection;
 use crate::{format, text};
 use coffer_stdx::{Error, Result};
 use maud::{Markup, html};
@@ -80,7 +81,7 @@ pub(super) const CHECKS: [Check; 6] = [
 
 /// What a "Yes" cannot vouch for: a title, and the column that is empty for such a database.
 const UNKNOWNS: [(&str, &str); 3] = [
-    ("Newest snapshot never verified", "LastVerified"),
+    ("Data never read back by a verification or drill", "LastReadBack"),
     ("Restore never tested by a drill", "LastPassedDrill"),
     ("No scheduled copy in a second repository", "CopyRepository"),
 ];
@@ -112,8 +113,6 @@ fn list(title: &str, names: Vec<String>) -> Option<String> {
 pub(super) struct Database<'a> {
     pub(super) row: Row<'a>,
     pub(super) tone: Tone,
-    /// The number of its tablets without a working replica.
-    pub(super) unreadable: u64,
 }
 
 pub(super) fn render(databases: &[Database<'_>], findings: &[Finding]) -> Markup {
@@ -121,7 +120,8 @@ pub(super) fn render(databases: &[Database<'_>], findings: &[Finding]) -> Markup
         databases.iter().filter(|one| is_wanted(one)).map(|one| one.row.get("DbName").to_owned()).collect()
     };
     let (tone, answer) = answer(databases, findings);
-    let unreadable = list("Databases with tables that cannot be read", names(&|one| one.unreadable > 0));
+    let unreadable =
+        list("Databases with tables that cannot be read", names(&|one| protection::is_unreadable(one.row)));
     let unknowns = UNKNOWNS.iter().filter(|_| tone == Tone::Good).filter_map(|(title, column)| {
         list(title, names(&|one| one.tone == Tone::Good && one.row.optional(column).is_none()))
     });

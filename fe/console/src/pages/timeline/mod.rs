@@ -36,8 +36,6 @@ struct Live {
     protection: Table,
     /// When `protection` was asked for.
     asked_ms: i64,
-    /// The number of its tablets without a working replica.
-    unreadable: u64,
     statements: Table,
     recycled: Table,
 }
@@ -46,16 +44,13 @@ impl Live {
     async fn read(visit: &Visit, database: &str) -> Result<Option<Live>> {
         let protection = visit.start(&sql::proc(&["protection", database])?)?;
         let asked_ms = format::now_ms() - protection.started.elapsed().as_millis() as i64;
-        let tablets = visit.start(protection::TABLETS)?;
         let recycled = visit.read(&sql::proc(&["recycle_bin", database])?).await?;
         let statements = match visit.read(&sql::proc(&["history", database])?).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(Live { recycled, ..Live::default() })),
             read => read?,
         };
         let Some(protection) = visit.wait(protection).await.transpose()? else { return Ok(None) };
-        let Some(tablets) = visit.wait(tablets).await.transpose()? else { return Ok(None) };
-        let unreadable = protection::unreadable(&tablets).get(database).copied().unwrap_or(0);
-        Ok(Some(Live { protection: Arc::unwrap_or_clone(protection), asked_ms, unreadable, statements, recycled }))
+        Ok(Some(Live { protection: Arc::unwrap_or_clone(protection), asked_ms, statements, recycled }))
     }
 
     fn cell(&self, column: &str) -> Option<&str> {
@@ -64,7 +59,7 @@ impl Live {
 
     /// The name in its newest backup, if it has been renamed since.
     fn former_name(&self) -> Option<&str> {
-        self.cell("Detail")?.lines().find_map(|line| line.strip_prefix("Backed up under its former name "))
+        self.cell("FormerName")
     }
 
     /// The time up to which `repository` has every change.
@@ -143,7 +138,7 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
         .get(1)
         .map(|listed| lists::Second { repository: listed.repository, points: listed.table.is_ok().then_some(&copied) });
     Ok(Some(html! {
-        @if let Some(row) = live.protection.rows().next() { (answers(visit, row, live.unreadable)) }
+        @if let Some(row) = live.protection.rows().next() { (answers(visit, row)) }
         @else { p.notice.warning { "This cluster has no database " (text::wrap(database)) ". You can restore it from a recovery point below." } }
         @if !live.recycled.is_empty() {
             p.notice.busy {
@@ -178,10 +173,10 @@ fn window(visit: &Visit, points: &[Point<'_>], copied: &[Point<'_>], statements:
     Window { first_ms: first_ms.min(last_ms - MIN_WINDOW_MS), last_ms }
 }
 
-fn answers(visit: &Visit, row: Row<'_>, unreadable: u64) -> Markup {
+fn answers(visit: &Visit, row: Row<'_>) -> Markup {
     html! {
         dl.card.facts.answers {
-            div { dt { "Status" } dd { (protection::status(row, unreadable)) (protection::lost_tablets_button(row, unreadable)) } }
+            div { dt { "Status" } dd { (protection::status(row, None)) (protection::lost_tablets_button(row)) } }
             @for (question, answer) in protection::QUESTIONS.into_iter().zip(protection::answers(visit, row)) {
                 div { dt { (question) } dd { (answer) } }
             }

@@ -92,3 +92,10 @@ fn a_full_outbox_keeps_what_people_did() {
     assert_eq!((kept.len(), kept[0].id, kept[1].id), (MAX_PENDING_LOG_ENTRIES, 1, 4));
     assert_eq!(sample.state.resilience.backup_log.outboxes[&sample.repository].dropped, 2);
 }
+
+#[test]
+fn the_golden_entries_keep_their_form() {
+    let text = include_str!("../../../../../repo/tests/data/markers/entries.json");
+    let entries: Vec<crate::catalog::backup_log::Entry> = serde_json::from_str(text).unwrap();
+    assert_eq!(serde_json::json!(entries), serde_json::from_str::<serde_json::Value>(text).unwrap());
+}

@@ -42,6 +42,7 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         Command::CreateTable(_) => Effect::Catalog("CREATE TABLE"),
         Command::DropTable { .. } | Command::DropDatabase { .. } => Effect::Catalog("DROP"),
         Command::Truncate { .. } | Command::Undo(UndoChange::Truncate { .. }) => Effect::Catalog("TRUNCATE"),
+        Command::Undo(UndoChange::SwapPartition { .. }) => Effect::Catalog("RECOVER"),
         Command::SetProperties { .. } => Effect::Catalog("ALTER"),
         Command::Define(definition) => Effect::Catalog(kind(definition)),
         Command::Schedule { change: ScheduleChange::Start { .. }, .. } => Effect::Backup,

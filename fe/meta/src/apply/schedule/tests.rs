@@ -162,3 +162,22 @@ fn a_changed_keep_count_makes_retention_due_without_a_backup() {
     assert!(!is_due_after(&mut sample, keep("2")));
     assert!(is_due_after(&mut sample, ScheduleChange::Resume));
 }
+
+#[test]
+fn a_database_that_is_dropped_or_emptied_is_announced_once() {
+    use crate::catalog::notification::{EventKind, Notification};
+    for (database, is_dropped) in [(None, true), (None, false), (Some("db"), true), (Some("db"), false)] {
+        let mut sample = scheduled(database);
+        let hook = Notification { events: [EventKind::Shrunk].into(), ..Notification::default() };
+        sample.state.notifications.hooks.insert("n".to_owned(), hook);
+        let (job, db, table) = (run(&mut sample), sample.db, sample.table);
+        finish(&mut sample, job);
+        let removal = if is_dropped { Command::DropDatabase { db } } else { Command::DropTable { db, table } };
+        for step in [command(ScheduleChange::Run), removal, command(ScheduleChange::Run), command(ScheduleChange::Run)]
+        {
+            sample.ok(&step);
+        }
+        let events = Vec::from_iter(sample.state.notifications.hooks.values().flat_map(|hook| hook.outbox.values()));
+        assert!(matches!(events[..], [one] if one.text.ends_with("was dropped") == is_dropped), "{events:?}");
+    }
+}

@@ -1,0 +1,165 @@
+//! Finds the parts of a period that have no log: those of dropped repositories, and days that have expired or are lost.
+
+use crate::context::Context;
+use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_meta::catalog::backup_log::{DroppedLog, Entry, kind, outcome};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::text::time;
+use coffer_repo::log::{BatchName, KEPT_DAYS, LASTING, day_of};
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{ErrorKind, Result};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+const REPOSITORY: &str = "the repository";
+const DAY_MS: u64 = 86_400_000;
+const PARALLEL_READS: usize = 8;
+/// The extra time for listing the snapshots of a period with days that have no log.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(super) struct Search<'a> {
+    pub(super) context: &'a Context,
+    pub(super) state: &'a State,
+    pub(super) record: &'a Repository,
+    pub(super) open: &'a coffer_repo::Repository,
+    /// The days that have a log, oldest first.
+    pub(super) days: &'a [String],
+    pub(super) period: &'a RangeInclusive<u64>,
+}
+
+/// The entries of those batches that can be read, each with the id of its cluster.
+pub(super) async fn entries(open: &coffer_repo::Repository, names: Vec<BatchName>) -> Result<Vec<(String, Entry)>> {
+    let read = |name: BatchName| {
+        async move {
+            match open.read_log::<Entry>(&name).await {
+                Ok(Some(batch)) => Ok(Vec::from_iter(std::iter::repeat(batch.cluster_id).zip(batch.entries))),
+                Err(error) if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotSupported) => Err(error),
+                _ => Ok(Vec::new()),
+            }
+        }
+        .boxed()
+    };
+    stream::iter(names).map(read).buffered(PARALLEL_READS).boxed().try_concat().await
+}
+
+/// Whether the repository at `location` is the one that was dropped at `at_ms`, and not a new one in its place.
+fn is_same(dropped: &DroppedLog, at_ms: u64, location: &str, created_ms: u64) -> bool {
+    dropped.created_ms.map_or(dropped.location == location && created_ms < at_ms, |known| known == created_ms)
+}
+
+impl Search<'_> {
+    /// One entry for each gap, dated at its first time within the period.
+    pub(super) async fn all(self) -> Result<Vec<Entry>> {
+        let mut gaps = self.of_dropped().await?;
+        let mut since_ms = self.open.info().created_ms.max(*self.period.start());
+        if self.days.len() >= KEPT_DAYS && day_of(since_ms) < self.days[0] {
+            gaps.push(self.gap(&self.record.name, since_ms, format!("The log before {} has expired", self.days[0])));
+            while day_of(since_ms) < self.days[0] && since_ms <= *self.period.end() {
+                since_ms += DAY_MS - since_ms % DAY_MS;
+            }
+        }
+        gaps.extend(within_more(REPOSITORY, LISTING_TIMEOUT, self.of_lost_days(since_ms).boxed()).await?);
+        Ok(gaps)
+    }
+
+    fn gap(&self, repository: &str, first_ms: u64, detail: String) -> Entry {
+        let mut entry = Entry::new(kind::GAP, repository);
+        (entry.at_ms, entry.outcome, entry.detail) =
+            (first_ms.max(*self.period.start()), outcome::FAILED.to_owned(), detail);
+        entry
+    }
+
+    async fn of_dropped(&self) -> Result<Vec<Entry>> {
+        let mut names = within(REPOSITORY, self.open.log_batches(LASTING)).await?;
+        names.retain(|name| name.last_ms >= *self.period.start());
+        let (count, stored) = (names.len(), within(REPOSITORY, entries(self.open, names)).await?);
+        let unreadable = "The record of a dropped repository cannot be read";
+        let mut gaps =
+            Vec::from_iter((stored.len() < count).then(|| self.gap(&self.record.name, 0, unreadable.to_owned())));
+        let own = self.state.extensions().backup_log.dropped_repositories.values().cloned();
+        let all = BTreeMap::from_iter(
+            stored.into_iter().map(|(_, entry)| entry).chain(own).map(|entry| ((entry.at_ms, entry.id), entry)),
+        );
+        for (key, entry) in &all {
+            let Some((dropped, (first_ms, last_ms))) =
+                entry.dropped_log.as_deref().and_then(|log| Some((log, log.missing_ms?)))
+            else {
+                continue;
+            };
+            // A later drop of the same repository knows better what is missing.
+            let is_superseded =
+                all.range(key..).skip(1).filter_map(|(_, later)| later.dropped_log.as_deref()).any(|later| {
+                    later.remote_name == dropped.remote_name
+                        && later.created_ms.is_some_and(|ms| is_same(dropped, entry.at_ms, &later.location, ms))
+                });
+            let overlaps = first_ms <= *self.period.end() && last_ms >= *self.period.start();
+            if overlaps && !is_superseded && !self.is_attached(dropped, entry.at_ms).await {
+                let detail = format!(
+                    "It was dropped, and its log from {} to {} is missing. Attach it again to include that",
+                    time(first_ms),
+                    time(last_ms)
+                );
+                gaps.push(self.gap(&entry.repository, first_ms, detail));
+            }
+        }
+        Ok(gaps)
+    }
+
+    async fn is_attached(&self, dropped: &DroppedLog, at_ms: u64) -> bool {
+        for record in self.state.repositories.values() {
+            if record.remote_name == dropped.remote_name
+                && let Ok(open) = within(REPOSITORY, self.context.open(record)).await
+                && is_same(dropped, at_ms, &record.location, open.info().created_ms)
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A day without entries is a gap if a backup was made here on that day.
+    async fn of_lost_days(&self, since_ms: u64) -> Result<Vec<Entry>> {
+        let until_ms = now_ms().min(*self.period.end());
+        let is_empty = |ms: u64| self.days.binary_search(&day_of(ms)).is_err();
+        if since_ms > until_ms
+            || !(since_ms / DAY_MS..=until_ms / DAY_MS).any(|day| is_empty(day * DAY_MS))
+            || self.open.has_copies().await?
+        {
+            return Ok(Vec::new());
+        }
+        let waiting = self.state.extensions().backup_log.outboxes.values().flat_map(|outbox| outbox.entries.values());
+        let running = self.state.all_jobs().filter(|job| job.is_active).map(|job| job.label);
+        let expected = BTreeSet::from_iter(waiting.map(|entry| entry.label.as_str()).chain(running));
+        let mut witnesses = BTreeMap::new();
+        for one in self.open.begin_listing().await?.unchecked().await? {
+            let ms = one.backup_time_ms;
+            if (since_ms..=until_ms).contains(&ms)
+                && is_empty(ms)
+                && !one.is_native()
+                && !expected.contains(one.id.label())
+            {
+                let first = witnesses.entry(day_of(ms)).or_insert((ms, one.id.clone()));
+                *first = first.clone().min((ms, one.id));
+            }
+        }
+        let (mut gaps, mut next) = (Vec::new(), (None, Vec::new()));
+        for (day, (at_ms, id)) in witnesses {
+            // A backup is logged on the day that it ends.
+            let later = self.days.iter().find(|later| **later > day);
+            if let Some(day) = later.filter(|_| later != next.0) {
+                next = (later, entries(self.open, self.open.log_batches(day).await?).await?);
+            }
+            if !next.1.iter().any(|(_, entry)| entry.kind == kind::BACKUP && entry.label == id.label()) {
+                gaps.push(self.gap(
+                    &self.record.name,
+                    at_ms,
+                    format!("The log of {day} is missing, although snapshot '{}' was taken then", id.label()),
+                ));
+            }
+        }
+        Ok(gaps)
+    }
+}

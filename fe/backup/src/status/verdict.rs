@@ -1,0 +1,95 @@
+//! The answer to "Is this database safe?", and what to do if not. The console and the doctor only show it. Pure.
+
+use super::cause::Cause;
+use super::coverage::{self, Finding, Health, Status};
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::state::State;
+
+/// Most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// Rows cannot be read, or backups are damaged, failing or late.
+    AtRisk,
+    Unprotected,
+    /// The repository does not answer.
+    Unknown,
+    /// Something needs a decision, but backups work.
+    Check,
+    Safe,
+    Empty,
+}
+
+impl Verdict {
+    pub fn name(self) -> &'static str {
+        match self {
+            Verdict::AtRisk => "AT_RISK",
+            Verdict::Unprotected => "UNPROTECTED",
+            Verdict::Unknown => "UNKNOWN",
+            Verdict::Check => "CHECK",
+            Verdict::Safe => "SAFE",
+            Verdict::Empty => "EMPTY",
+        }
+    }
+}
+
+/// The verdict on a database and the first thing to do, which is empty if all is well.
+pub fn of(health: &Health) -> (Verdict, &'static str) {
+    if health.lost_tablets > 0 {
+        return (Verdict::AtRisk, "restore the lost tablets; see EXPLAIN RESTORE LOST TABLETS");
+    }
+    // The jobs that wait for a backend are not the problem.
+    let causes = health.causes();
+    let worst = causes
+        .get(&Cause::Unavailable)
+        .into_iter()
+        .chain(&causes)
+        .copied()
+        .map(of_cause)
+        .min_by_key(|(verdict, _)| *verdict);
+    worst.unwrap_or((if health.status() == Status::Empty { Verdict::Empty } else { Verdict::Safe }, ""))
+}
+
+fn of_cause(cause: Cause) -> (Verdict, &'static str) {
+    use Verdict::{AtRisk, Check};
+    match cause {
+        Cause::Unavailable => (AtRisk, "bring back the backend or its disk, or see EXPLAIN RESTORE LOST TABLETS"),
+        Cause::Damaged => (AtRisk, "see SHOW VERIFY, then run REPAIR SNAPSHOT or take a full backup"),
+        Cause::SetAside => (AtRisk, "load the rows that are set aside into a table, or dismiss them"),
+        Cause::Unwritable => {
+            (AtRisk, "free space with DROP SNAPSHOT and PRUNE, or restore access; see SHOW REPOSITORIES")
+        }
+        Cause::Stalled => (
+            AtRisk,
+            "remove the cause and the job continues, or cancel it; see SHOW BACKUP, SHOW RESTORE, SHOW COPY or SHOW VERIFY",
+        ),
+        Cause::Failing => (AtRisk, "remove the cause, then run the backup again"),
+        Cause::Overdue => (AtRisk, "take a backup, and check SHOW BACKUP SCHEDULES"),
+        Cause::Unprotected => (Verdict::Unprotected, "run BACKUP SNAPSHOT or CREATE BACKUP SCHEDULE"),
+        Cause::Unreadable => (Verdict::Unknown, "check SHOW REPOSITORIES and SHOW BROKER"),
+        Cause::Unlocked => (AtRisk, "allow the cluster to lock objects, then take a backup; see SHOW REPOSITORIES"),
+        Cause::Cancelled => (Check, "run the cancelled job again"),
+        Cause::Incomplete => (Check, "take the backup that is missing"),
+        Cause::Paused => (Check, "resume it when the reason for the pause is gone"),
+        Cause::Clock => (Check, "check the time on every frontend"),
+    }
+}
+
+/// A text that is equal for databases with the same schedules and problems, apart from their own names and from numbers,
+/// times and labels. `None` if the database has no problem.
+pub fn signature(state: &State, database: &Database, health: &Health) -> Option<String> {
+    let is_own = |word: &&str| *word == database.name || word.contains(|one: char| one.is_ascii_digit());
+    let shape = |finding: &Finding| {
+        // One dead backend hits other tables in each database.
+        let text = if finding.cause? == Cause::Unavailable { "" } else { &finding.text };
+        let words = text.split([' ', '\'', '`', ',', ';', ':']).filter(|word| !is_own(word));
+        Some(Vec::from_iter(words.chain([finding.cause?.name()])).join(" "))
+    };
+    let mut parts = Vec::from_iter(health.findings.iter().filter_map(shape));
+    if parts.is_empty() {
+        return None;
+    }
+    parts.extend(coverage::schedules(state, database).map(|schedule| schedule.id.clone()));
+    parts.extend(health.newest.as_ref().map(|newest| newest.backup.repository.to_string()));
+    Some(parts.join("\n"))
+}

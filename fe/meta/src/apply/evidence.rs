@@ -1,0 +1,22 @@
+//! Records damage that no job has found, and when each database's backups were last read back.
+
+use super::job_condition;
+use crate::command::EvidenceChange;
+use crate::state::State;
+
+pub(super) fn change(state: &mut State, change: &EvidenceChange, now_ms: u64) {
+    match change {
+        EvidenceChange::Damage { repository, found } => {
+            // No verification could ever record the damage of a READ ONLY repository.
+            if state.repositories.get(repository).is_some_and(|one| !one.read_only) {
+                job_condition::note_damage(state, *repository, found, &[]);
+            }
+        }
+        EvidenceChange::ReadBack(databases) => {
+            for db in databases {
+                state.resilience.read_back.insert(*db, now_ms);
+            }
+            state.resilience.read_back.retain(|db, _| state.databases.contains_key(db));
+        }
+    }
+}

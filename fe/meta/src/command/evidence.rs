@@ -1,0 +1,14 @@
+//! What the leader has learnt by reading a repository.
+
+use crate::catalog::verify::UnrecordedDamage;
+use coffer_proto::ids::{DbId, RepositoryId};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EvidenceChange {
+    /// Retention or a statement has found damage outside a job.
+    Damage { repository: RepositoryId, found: Vec<UnrecordedDamage> },
+    /// A verification has read table data of these databases, and found their backups intact.
+    ReadBack(Vec<DbId>),
+}

@@ -1,0 +1,217 @@
+//! The repository's Object Lock policy, which `__probe_locks` holds, and its adoption by writers without settings.
+//!
+//! Anyone who may write objects can change the policy, and a lock cannot be shortened. A writer therefore adopts no more
+//! than the lock of an existing snapshot confirms.
+
+use crate::FORMAT_VERSION;
+use crate::format::info::{parse_json, to_json_within};
+use crate::repository::objects::{if_present, unless_transient};
+use crate::repository::{ObjectLock, Repository};
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{ErrorKind, Result};
+use coffer_store::lock::{LockMode, LockSupport};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+const MAX_POLICY_BYTES: u64 = 4 << 10;
+/// A copy dates its locks before it writes the info, so a measured period may be short by this much, or by 1%.
+const LOCKING_MS: u64 = 60_000;
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    format: u32,
+    /// 0 if locking was turned off.
+    period_ms: u64,
+    compliance: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Policy {
+    Missing,
+    /// It is damaged, or from a release that stored no policy.
+    Unreadable,
+    Off,
+    Lock(ObjectLock),
+}
+
+/// How a writer's settings compare with the repository's policy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockCheck {
+    /// The stored policy, if it asks for locks.
+    pub policy: Option<ObjectLock>,
+    /// The lock for a writer without settings; see [`Repository::with_adopted_lock`].
+    pub adopted: Option<ObjectLock>,
+    /// Why new snapshots get less than the repository asks for.
+    pub shortfall: Option<String>,
+    /// Whether the writer's settings are stronger than the policy, and should replace it.
+    pub raises_policy: bool,
+}
+
+impl ObjectLock {
+    /// A lock in compliance mode, or else in governance mode.
+    pub fn new(period_ms: u64, is_compliance: bool) -> ObjectLock {
+        ObjectLock { period_ms, mode: if is_compliance { LockMode::Compliance } else { LockMode::Governance } }
+    }
+
+    /// Whether nobody can lift it.
+    pub fn is_compliance(self) -> bool {
+        self.mode == LockMode::Compliance
+    }
+
+    /// Whether it is at least as long and as strict as `other`.
+    pub fn covers(self, other: ObjectLock) -> bool {
+        self.period_ms >= other.period_ms && (self.is_compliance() || !other.is_compliance())
+    }
+
+    /// The part of this policy that an `existing` lock confirms.
+    fn confirmed_by(self, existing: ObjectLock) -> ObjectLock {
+        let is_long_enough =
+            self.period_ms.saturating_sub(existing.period_ms) <= LOCKING_MS.max(existing.period_ms / 100);
+        let period_ms = if is_long_enough { self.period_ms } else { (existing.period_ms / 1_000).max(1) * 1_000 };
+        ObjectLock::new(period_ms, self.is_compliance() && existing.is_compliance())
+    }
+}
+
+/// Such as `30d, compliance`.
+impl std::fmt::Display for ObjectLock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut units = [(86_400_000, 'd'), (3_600_000, 'h'), (60_000, 'm')].into_iter();
+        let (unit_ms, unit) = units.find(|(ms, _)| self.period_ms.is_multiple_of(*ms)).unwrap_or((1_000, 's'));
+        write!(
+            f,
+            "{}{unit}, {}",
+            self.period_ms / unit_ms,
+            if self.is_compliance() { "compliance" } else { "governance" }
+        )
+    }
+}
+
+impl Repository {
+    /// Like [`Repository::with_object_lock`], but a refused lock fails no write; see [`Repository::lock_refusal`].
+    pub fn with_adopted_lock(self, lock: Option<ObjectLock>) -> Repository {
+        let mut adopting = self.with_object_lock(lock);
+        adopting.lock_refusal = Some(Arc::default());
+        adopting
+    }
+
+    /// Why this handle or a clone has stored something without the adopted lock.
+    pub fn lock_refusal(&self) -> Option<&str> {
+        self.lock_refusal.as_ref()?.get().map(String::as_str)
+    }
+
+    pub(super) fn unless_adopted<T: Default>(&self, locked: Result<T>) -> Result<T> {
+        use ErrorKind::{Denied, Invalid, NotSupported};
+        match (locked, &self.lock_refusal) {
+            (Err(error), Some(refusal)) if matches!(error.kind(), Denied | Invalid | NotSupported) => {
+                refusal.get_or_init(|| error.to_string());
+                Ok(T::default())
+            }
+            (locked, _) => locked,
+        }
+    }
+
+    /// Replaces the repository's policy. `None` turns locking off.
+    pub async fn store_lock_policy(&self, lock: Option<ObjectLock>) -> Result<()> {
+        let (period_ms, compliance) = lock.map_or((0, false), |lock| (lock.period_ms, lock.is_compliance()));
+        let stored = Stored { format: FORMAT_VERSION, period_ms, compliance };
+        self.put_small(&self.layout.lock_probe(), to_json_within(&stored, MAX_POLICY_BYTES, "the lock policy")?).await
+    }
+
+    async fn lock_policy(&self) -> Result<Policy> {
+        let path = self.layout.lock_probe();
+        let read = unless_transient(if_present(self.read_small(&path, MAX_POLICY_BYTES).await))?;
+        let Some(bytes) = read.transpose() else { return Ok(Policy::Missing) };
+        Ok(match bytes.and_then(|bytes| parse_json::<Stored>(&bytes, &path, FORMAT_VERSION)) {
+            Ok(Stored { period_ms: 0, .. }) => Policy::Off,
+            Ok(stored) => Policy::Lock(ObjectLock::new(stored.period_ms, stored.compliance)),
+            Err(_) => Policy::Unreadable,
+        })
+    }
+
+    /// Whether this handle locks nothing, although a snapshot is still locked and nobody has turned locking off.
+    pub async fn lacks_lock_settings(&self) -> Result<bool> {
+        Ok(self.object_lock.is_none()
+            && self.locked_until(&self.layout.repo_info()).await?.is_some_and(|until_ms| until_ms > now_ms())
+            && self.lock_policy().await? != Policy::Off)
+    }
+
+    /// Compares this handle's lock with the policy. That takes one read, unless there is something new to adopt. With
+    /// `is_thorough`, it also looks for the locks of a repository that has lost its policy.
+    pub async fn check_lock_policy(&self, is_thorough: bool) -> Result<LockCheck> {
+        if self.may_be_mount_point() {
+            return Ok(LockCheck::default());
+        }
+        let stored = self.lock_policy().await?;
+        let policy = if let Policy::Lock(lock) = stored { Some(lock) } else { None };
+        let mut check = LockCheck { policy, ..LockCheck::default() };
+        if let Some(own) = self.object_lock.filter(|_| self.lock_refusal.is_none()) {
+            let stronger = policy.filter(|policy| !own.covers(*policy));
+            check.shortfall =
+                stronger.map(|policy| format!("its policy is ({policy}), but the properties say ({own})"));
+            check.raises_policy = stronger.is_none() && policy != Some(own);
+            return Ok(check);
+        }
+        match stored {
+            Policy::Off => {}
+            Policy::Lock(policy) => {
+                let confirmed = unless_transient(self.confirm_policy(policy).await)?;
+                check.adopted = confirmed.clone().unwrap_or(None);
+                check.shortfall = match confirmed {
+                    Ok(Some(lock)) if lock == policy => None,
+                    Ok(Some(lock)) => {
+                        Some(format!("its policy is ({policy}), but existing locks confirm only ({lock})"))
+                    }
+                    Ok(None) => Some(format!("its policy is ({policy}), but no existing lock confirms that")),
+                    Err(error) => Some(error.to_string()),
+                };
+            }
+            Policy::Missing | Policy::Unreadable if self.object_lock.is_some() => check.adopted = self.object_lock,
+            Policy::Missing if !is_thorough => {}
+            Policy::Missing | Policy::Unreadable => {
+                let is_hidden =
+                    async || Ok(self.lock_support_of(&self.layout.lock_probe()).await? == Some(LockSupport::Hidden));
+                let is_locked = unless_transient(self.lacks_lock_settings().await)?.unwrap_or(false)
+                    || stored == Policy::Unreadable && unless_transient(is_hidden().await)?.unwrap_or(true);
+                check.shortfall = is_locked.then(|| "it uses Object Lock, but has no readable policy".to_owned());
+            }
+        }
+        Ok(check)
+    }
+
+    async fn confirm_policy(&self, policy: ObjectLock) -> Result<Option<ObjectLock>> {
+        if let Some(known) = self.object_lock {
+            if known.covers(policy) {
+                return Ok(Some(policy));
+            }
+            // Every snapshot extends the lock of `__repo_info`, which so tells whether a search can find more.
+            let longest = self.lock_state(&self.layout.repo_info()).await?.retention;
+            let left = longest.map(|lock| ObjectLock {
+                mode: lock.mode,
+                period_ms: lock.until_ms.saturating_sub(now_ms() + LOCKING_MS),
+            });
+            if left.is_none_or(|left| known.covers(left)) {
+                return Ok(Some(policy.confirmed_by(known)));
+            }
+        }
+        let existing = self.recent_locks(&|lock| policy.confirmed_by(lock) == policy).await?;
+        let confirmed = existing.into_iter().chain(self.object_lock).map(|lock| policy.confirmed_by(lock));
+        Ok(confirmed.max_by_key(|lock| (lock.is_compliance(), lock.period_ms)))
+    }
+
+    /// For a writer without a cluster: adopts the policy, or raises it to this handle's settings. Also returns a warning if
+    /// those settings are weaker. A policy that cannot be adopted in full becomes the [`Repository::lock_refusal`].
+    pub async fn under_lock_policy(self) -> Result<(Repository, Option<String>)> {
+        let check = self.check_lock_policy(false).await?;
+        if check.raises_policy {
+            // Full storage must not stop a run that would free space.
+            unless_transient(self.store_lock_policy(self.object_lock).await)?.ok();
+        }
+        if self.object_lock.is_some() {
+            return Ok((self, check.shortfall));
+        }
+        let mut adopting = self.with_object_lock(check.adopted);
+        adopting.lock_refusal = Some(Arc::new(check.shortfall.map(Into::into).unwrap_or_default()));
+        Ok((adopting, None))
+    }
+}

@@ -1,0 +1,71 @@
+//! Markers for the snapshots that a copy has made visible, but not yet checked and locked.
+//!
+//! A marker is no damage. It makes the readers of the health record do the checks that a killed copy has left undone.
+
+use crate::FORMAT_VERSION;
+use crate::format::checksum::Checksum;
+use crate::format::info::{parse_json, to_json_within};
+use crate::format::layout::{ObjectKind, SnapshotId};
+use crate::read::health::{Health, OBJECTS_DELETED, UNCONFIRMED_PREFIX, UNLOCKED};
+use crate::repository::Repository;
+use crate::repository::objects::{concurrently, unless_transient};
+use coffer_stdx::Result;
+use futures::FutureExt;
+use serde::{Deserialize, Serialize};
+
+const MAX_MARKER_BYTES: u64 = 4 << 10;
+/// At this age, a marker that reveals nothing is deleted with the next health record.
+const SETTLED_MS: u64 = 86_400_000;
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    format: u32,
+    snapshot: SnapshotId,
+    needs_lock: bool,
+}
+
+impl Repository {
+    pub(crate) fn unconfirmed_marker(&self, id: &SnapshotId) -> String {
+        let name = Checksum::of(format!("{}/{}", id.label(), id.timestamp()).as_bytes());
+        format!("{}/{UNCONFIRMED_PREFIX}{name}", self.layout.health_records())
+    }
+
+    pub(crate) async fn mark_unconfirmed(&self, id: &SnapshotId, needs_lock: bool) -> Result<()> {
+        let marker = Marker { format: FORMAT_VERSION, snapshot: id.clone(), needs_lock };
+        self.put_small(&self.unconfirmed_marker(id), to_json_within(&marker, MAX_MARKER_BYTES, "a marker")?).await
+    }
+
+    /// The recorded health, and what is wrong with unconfirmed snapshots.
+    pub(crate) async fn health(&self) -> Result<Health> {
+        let mut health = self.recorded_health().await?;
+        let check = |path: String| async move { unless_transient(self.check_unconfirmed(&path).await) }.boxed();
+        let found = concurrently(Vec::from_iter(health.unconfirmed.keys().cloned()), check).await?;
+        for ((path, written_ms), found) in health.unconfirmed.iter().zip(found) {
+            if let Ok(Some((id, problem))) = found {
+                let known = &mut health.snapshots.entry(id.clone()).or_default().metadata_damage;
+                if known.is_none() {
+                    *known = Some(problem.to_owned());
+                    health.derived.insert(id, problem);
+                }
+            } else if coffer_stdx::time::now_ms().saturating_sub(*written_ms) > SETTLED_MS {
+                health.settled.push(path.clone());
+            }
+        }
+        Ok(health)
+    }
+
+    async fn check_unconfirmed(&self, path: &str) -> Result<Option<(SnapshotId, &'static str)>> {
+        let Marker { snapshot, needs_lock, .. } =
+            parse_json(&self.read_small(path, MAX_MARKER_BYTES).await?, path, FORMAT_VERSION)?;
+        let is_broken = self.lacks_something(&snapshot).await?;
+        // A drop deletes the info first, so look for that last.
+        let objects = self.objects_of(&snapshot).await?;
+        let Some(info) = objects.iter().find(|object| object.kind == ObjectKind::Info) else { return Ok(None) };
+        if is_broken {
+            return Ok(Some((snapshot, OBJECTS_DELETED)));
+        }
+        let path = self.layout.path_of(&snapshot, info);
+        let is_unlocked = needs_lock && self.lacks_lock(&path, &self.read_info(&snapshot).await?).await?;
+        Ok(is_unlocked.then_some((snapshot, UNLOCKED)))
+    }
+}

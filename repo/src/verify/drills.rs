@@ -1,0 +1,58 @@
+//! Records what a passed restore drill has read, so that it counts as verified.
+
+use super::check::PackContents;
+use crate::format::info::SnapshotInfo;
+use crate::read::health::{Drilled, Health};
+use crate::repository::Repository;
+use coffer_stdx::Result;
+use futures::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A drill adds a health record of its own, so that it cannot undo a concurrent repair. At this many, it merges them.
+const MAX_HEALTH_RECORDS: usize = 3;
+
+impl Repository {
+    /// Records that every file of the partitions with these ids has been downloaded and checked since `since_ms`. If those
+    /// are all, the snapshot is verified once both copies of its manifests have been read too.
+    pub fn record_drill<'a>(
+        &'a self,
+        info: &'a SnapshotInfo,
+        partitions: &'a BTreeSet<u64>,
+        since_ms: u64,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let all = BTreeSet::from_iter(info.tables.iter().flat_map(|table| &table.partitions).map(|one| one.id));
+            let is_whole = all.is_subset(partitions) && self.has_intact_layers(info).await?;
+            let (id, mut health) = (info.id()?, Health::default());
+            if self.list_small(&self.layout.health_records()).await?.len() >= MAX_HEALTH_RECORDS {
+                health = self.health().await?;
+                let labels = BTreeSet::from_iter(self.top_level().await?.labels);
+                health.snapshots.retain(|id, known| known.damage().is_some() || labels.contains(id.label()));
+            }
+            let known = health.snapshots.entry(id.clone()).or_default();
+            known.checked_ms = known.checked_ms.max(since_ms);
+            if is_whole {
+                known.verified_ms = known.verified_ms.max(since_ms);
+            } else {
+                health.drilled.entry(id).or_default().merge(Drilled::of(&all, partitions, since_ms));
+            }
+            self.write_health(&mut health).await
+        })
+    }
+
+    async fn has_intact_layers(&self, info: &SnapshotInfo) -> Result<bool> {
+        let mut packs = BTreeMap::<_, Vec<_>>::new();
+        for part in &info.manifests {
+            for layer in self.manifest(&info.id()?, &part.name).await?.layers() {
+                layer.packs().into_iter().for_each(|pack| packs.entry(pack).or_default().push(layer.blob));
+            }
+        }
+        for (id, mut blobs) in packs {
+            blobs.sort_by_key(|blob| blob.offset);
+            if self.diagnose(&PackContents { id, bytes: 0, blobs }).await?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
