@@ -308,6 +308,8 @@ async fn a_computed_decimal_keeps_its_scale_as_text() -> Outcome {
         ("round(# * 2, 1)", "3.0"),
         ("if(x > 9, #, 0)", "0.00"),
         ("x * 2.0", "3"),
+        ("ifnull(#, '')", "1.50"),
+        ("if(x > 1, x * 2.0, 'none')", "3"),
     ];
     for (k, (expression, wanted)) in cases.into_iter().enumerate() {
         let expression = expression.replace('#', "CAST(x AS DECIMAL(5,2))");

@@ -158,7 +158,11 @@ impl Expression {
     /// Evaluates a part that may become text.
     fn scaled<'f>(&self, part: &Part, field: &dyn Fn(usize) -> Field<'f>) -> Result<Value, Problem> {
         Ok(match self.evaluate(part, field)? {
-            Value::Number(number) => Value::Number(number.padded(part.scale().unwrap_or(0))),
+            Value::Number(number) => Value::Number(match (part.scale(), part) {
+                // Without a common scale, that of the chosen branch stays.
+                (None, Part::Choose(..) | Part::Coalesce(_) | Part::NullIf(_)) => number,
+                (scale, _) => number.padded(scale.unwrap_or(0)),
+            }),
             other => other,
         })
     }
@@ -223,7 +227,7 @@ impl Expression {
                 of_truth(order.map(holds))
             }
             Part::NullIf([left, right]) => {
-                let value = self.evaluate(left, field)?;
+                let value = self.scaled(left, field)?;
                 if compare(&value, &self.evaluate(right, field)?)? == Some(Ordering::Equal) {
                     Value::Null
                 } else {
@@ -247,14 +251,14 @@ impl Expression {
             Part::Choose(cases, last) => {
                 for (condition, then) in cases {
                     if self.truth(condition, field)? == Some(true) {
-                        return self.evaluate(then, field);
+                        return self.scaled(then, field);
                     }
                 }
-                self.evaluate(last, field)?
+                self.scaled(last, field)?
             }
             Part::Coalesce(parts) => {
                 for part in parts {
-                    let value = self.evaluate(part, field)?;
+                    let value = self.scaled(part, field)?;
                     if !matches!(value, Value::Null) {
                         return Ok(value);
                     }
