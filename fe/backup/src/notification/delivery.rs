@@ -11,6 +11,7 @@ use coffer_fe_meta::catalog::notification::Notification;
 use coffer_fe_meta::command::{Command, NotificationChange};
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
+use coffer_fe_raft::preparatory;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 
@@ -96,7 +97,8 @@ async fn record_failure<T>(context: &Context, hook: &Notification, result: Resul
     let error = result.as_ref().err().map(|error| error.message().to_owned());
     if let Some(error) = error.filter(|error| hook.error.as_ref().is_none_or(|last| last.message != *error)) {
         let change = NotificationChange::Undelivered { id: hook.id.clone(), error, now_ms: now_ms() };
-        context.meta.propose(Command::Notification(change)).await?;
+        // As a statement's main change, this would make the next leader answer a repeated test with OK.
+        preparatory(context.meta.propose(Command::Notification(change))).await?;
     }
     result
 }
