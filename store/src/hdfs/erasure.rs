@@ -8,6 +8,7 @@
 use super::pool::CALL_TIMEOUT;
 use super::{HdfsLocation, failure, parent};
 use bytes::Bytes;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use hdfs_native::WriteOptions;
 use std::time::Duration;
@@ -77,7 +78,8 @@ async fn policy(place: &HdfsLocation, probe: &str, doing: &str) -> Result<Option
     place.remove_file(probe).await?;
     let Err(error) = written else { return Ok(None) };
     match failure::unplaced_policy(error.details()) {
-        None if error.kind().is_transient() => Err(error),
+        // A block that is not placed for lack of replicas belongs to a replicated file.
+        None if error.reason() != Some(Reason::BlockNotPlaced) => Err(error),
         policy => Ok(policy.map(str::to_owned)),
     }
 }
