@@ -92,7 +92,8 @@ def archive_rows(points: list[Point]) -> list[tuple]:
     covered_ms = 0
     for point in sorted((one for one in points if one.is_range), key=lambda one: one.start_ms):
         if not point.is_intact:
-            rows.append(("DAMAGED", point.start_ms, point.end_ms, point.snapshot.label))
+            if covered_ms + 1 != point.start_ms:
+                rows.append(("DAMAGED", point.start_ms, point.end_ms, point.snapshot.label))
             continue
         if covered_ms and covered_ms + 1 < point.start_ms:
             rows.append(("GAP", covered_ms, point.start_ms, "NULL"))

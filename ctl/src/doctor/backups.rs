@@ -61,7 +61,10 @@ pub(super) fn notification(row: &Row) -> Option<Finding> {
     match row.get("State") {
         "OK" => None,
         "FAILING" => {
-            let found = format!("{} event(s) cannot be delivered: {}", row.get("Pending"), row.get("LastError"));
+            let found = match row.get("Pending") {
+                "0" => format!("the last test failed: {}", row.get("LastError")),
+                pending => format!("{pending} event(s) cannot be delivered: {}", row.get("LastError")),
+            };
             Some(Finding::problem(CHECK, &about, found, "check the receiver, then run TEST NOTIFICATION"))
         }
         state => {

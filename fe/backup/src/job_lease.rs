@@ -71,10 +71,7 @@ fn location(job: &JobContext) -> Option<(RepositoryId, String)> {
 }
 
 async fn delete(job: &JobContext, repository: RepositoryId, name: &str) -> Result<()> {
-    let open = job.open_for_lease(repository).await?;
-    open.release_lease(name).await?;
-    // In an empty mount point the deletion succeeds, and the lease comes back with the mount.
-    if open.may_be_mount_point() { open.check_there().await } else { Ok(()) }
+    job.open_for_lease(repository).await?.release_lease(name).await
 }
 
 /// Retries a failed release until the lease expires, because the lease blocks deletions by other clusters.

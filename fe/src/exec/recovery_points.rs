@@ -65,10 +65,13 @@ pub(super) async fn show_archive(context: &Context, repository: &str) -> Result<
     let mut set =
         RowSet::new(["Database", "State", "StartTime", "EndTime", "Lag", "FirstSnapshot", "ClusterId", "Message"]);
     for database in listing.points.databases() {
-        let mut covered_ms = None;
+        let mut covered_ms: Option<u64> = None;
         for range in database.points().iter().filter(|point| point.is_range()) {
             if range.condition() != Condition::Restorable {
-                set.push(archive_row(&state, repository, range));
+                // The row of a range that damage ends also stands for its damaged rest.
+                if range.damage.is_none() || covered_ms.is_none_or(|end_ms| end_ms + 1 != range.start_ms) {
+                    set.push(archive_row(&state, repository, range));
+                }
                 continue;
             }
             if let Some(end_ms) = covered_ms.filter(|end_ms| end_ms + 1 < range.start_ms) {

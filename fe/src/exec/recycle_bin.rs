@@ -146,7 +146,8 @@ fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> 
             if recover.as_name.is_none() && taken {
                 return Err(Error::already_exists(format!(
                     "partition[{}] already exist in table[{}]: to undo a restore, TRUNCATE or overwrite, add REPLACE, \
-                     which moves the current partition to the recycle bin as DROP PARTITION does",
+                     which moves the current partition to the recycle bin. Or run ALTER TABLE {1} \
+                     DROP PARTITION {0}, then RECOVER the earlier one by its id from SHOW CATALOG RECYCLE BIN",
                     recover.name, table.name
                 ))
                 .numbered(error::number::SAME_PARTITION));

@@ -14,16 +14,18 @@ use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::authored_by;
 use coffer_fe_sql::ast::{Properties, SetAsideScope};
-use coffer_proto::ids::{DbId, TableId};
+use coffer_proto::ids::{DbId, TableId, TabletId};
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
 /// Takes the rows whose database the catalog does not have.
 const DEFAULT_DATABASE: &str = "set_aside";
 /// How much of the original's name a new table's name keeps.
 const NAME_CHARS: usize = 40;
+const UNLISTED: &str = "has not listed the replicas that returned to it";
 const FAILED: &str = "FAILED";
 
 pub(super) async fn recover(
@@ -70,7 +72,10 @@ impl Run {
         let (state, current) = (context.meta.view(State::clone), session.database.as_deref());
         let db = scope.database.as_ref().map(|name| state.database(name)).transpose()?.map(|database| database.id);
         let table = scope.table.as_ref().map(|name| state.table(name, current)).transpose()?.map(|(_, table)| table.id);
-        feature_version::check(&state, &Extension::SetAside(SetAsideChange::Dismiss { tables: Vec::new() }).at(0))?;
+        feature_version::check(
+            &state,
+            &Extension::SetAside(SetAsideChange::Dismiss { tables: Vec::new(), unlisted: BTreeSet::new() }).at(0),
+        )?;
         let result = RowSet::new(["Action", "Database", "Table", "NewTable", "Rows", "Detail"]);
         Ok(Run { context: context.clone(), db, table, timeout_s: insert::timeout_s(session), result })
     }
@@ -116,11 +121,41 @@ impl Run {
         ]);
     }
 
+    /// Adds a row for each backend and table in scope with returned replicas that are not listed. Returns their tablets.
+    fn report_unlisted(&mut self, state: &State, action: &str) -> BTreeSet<TabletId> {
+        let (lost, mut found, mut places) = (&state.extensions().lost, BTreeSet::new(), BTreeSet::new());
+        for (backend, tablets) in lost.set_aside.unlisted.iter().filter(|(id, _)| state.backends.contains_key(id)) {
+            for (tablet, one) in tablets.iter().filter_map(|id| Some((*id, lost.replaced.get(id)?))) {
+                let database = state.databases.get(&one.db);
+                let table = database.and_then(|database| database.table(&one.table)).map(|table| table.id);
+                if self.db.is_none_or(|db| db == one.db) && (self.table.is_none() || self.table == table) {
+                    found.insert(tablet);
+                    places.insert((database.map(|database| database.name.clone()), one.table.clone(), backend));
+                }
+            }
+        }
+        for (database, table, backend) in places {
+            self.result.rows.push(vec![
+                Some(action.to_owned()),
+                database,
+                Some(table),
+                None,
+                None,
+                Some(format!("Backend {backend} {UNLISTED}")),
+            ]);
+        }
+        found
+    }
+
     async fn dismiss(mut self) -> Result<RowSet> {
         let state = self.refresh().await;
         let sources = self.sources(&state);
+        let unlisted = self.report_unlisted(&state, "DISMISSED");
         let tables = sources.iter().map(|source| source.id).collect();
-        self.context.meta.propose(Extension::SetAside(SetAsideChange::Dismiss { tables }).at(now_ms())).await?;
+        self.context
+            .meta
+            .propose(Extension::SetAside(SetAsideChange::Dismiss { tables, unlisted }).at(now_ms()))
+            .await?;
         for source in &sources {
             self.report("DISMISSED", source, None, "The files stay in set_aside/ until you delete them".to_owned());
         }
@@ -130,6 +165,11 @@ impl Run {
 
     async fn recover(mut self, into: Option<String>) -> Result<RowSet> {
         let (state, mut failure, mut has_loaded) = (self.refresh().await, None, false);
+        if !self.report_unlisted(&state, FAILED).is_empty() {
+            failure = Some(Error::unavailable(format!(
+                "Cannot load set-aside rows: a backend {UNLISTED}. Start or upgrade it and check its disks, or use DISMISS SET ASIDE ROWS"
+            )));
+        }
         for source in self.sources(&state) {
             let current =
                 source.database.and_then(|database| database.tables.get(&source.id)).map(|table| &table.schema);
@@ -184,5 +224,7 @@ fn describe(group: &Group) -> String {
         false => "The rows of the loads that were set aside",
     };
     let deletes = if group.has_deletes { ". Deletions were set aside too; repeat them on the original" } else { "" };
-    format!("{rows}{deletes}")
+    let keys =
+        if group.schema.model.is_duplicate() { "" } else { ". The original may have newer values for their keys" };
+    format!("{rows}{keys}{deletes}")
 }

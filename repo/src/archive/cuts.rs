@@ -54,6 +54,10 @@ impl Repository {
         }
     }
 
+    pub(super) async fn put_end_marker(&self, content: &Described, number: u64) -> Result<()> {
+        self.put_small(&self.layout.end_marker(content.segment.id, number), to_json(content)?).await
+    }
+
     pub(crate) async fn mark_cut(&self, id: PackPrefix) -> Result<()> {
         self.mark_cut_after(id, self.record_numbers(id).await?.pop_last()).await
     }
@@ -71,7 +75,7 @@ impl Repository {
     pub(super) async fn mark_end(&self, id: PackPrefix, number: u64) -> Result<()> {
         let Some(found) = self.read_head(id, Source::Known).await? else { return self.check_there().await };
         let path = self.layout.end_marker(id, number);
-        self.put_small(&path, to_json(&Described { segment: found.head, previous: found.previous })?).await?;
+        self.put_end_marker(&Described { segment: found.head, previous: found.previous }, number).await?;
         // A prune marks the segment as expired and then lists the markers, so one of the two deletes this marker.
         if self.was_pruned(id, None).await? { self.delete(path, false).await } else { Ok(()) }
     }

@@ -1,17 +1,60 @@
-//! Keeps the end markers up to date for the segments whose last record nothing else names.
+//! Keeps the end markers up to date for the segments whose last record nothing else names, and finds the segments
+//! that are absent from the middle of an archive.
 
+use super::cuts::Described;
 use super::segment::{Segment, Segments};
 use crate::format::layout::PackPrefix;
+use crate::format::record::SegmentHead;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
+use crate::repository::shelf::Source;
 use coffer_stdx::Result;
 use futures::FutureExt;
+use std::collections::BTreeSet;
+
+/// A segment that is absent although its age does not explain that.
+pub(crate) struct Hole<'a> {
+    pub(crate) id: PackPrefix,
+    pub(crate) before: &'a SegmentHead,
+    pub(crate) after: &'a SegmentHead,
+    /// Whether it was promised, and no marker says that the timeline or its copy ended before it. Otherwise it may have
+    /// gone with a snapshot, or never have been copied here.
+    pub(crate) is_lost: bool,
+}
 
 impl Repository {
+    fn is_open(&self, one: &Segment) -> bool {
+        self.open_segments.iter().any(|(head, _)| head.id == one.head.id)
+    }
+
+    pub(crate) fn holes<'a>(&self, segments: &'a Segments) -> Vec<Hole<'a>> {
+        let (ids, mut found) = (segments.ids(), Vec::new());
+        for series in segments.by_schedule() {
+            for (at, is_kept) in Segment::are_within_retention(&series).into_iter().enumerate().skip(1) {
+                let (before, after) = (series[at - 1], series[at]);
+                let Some(link) = after.previous.filter(|link| is_kept && !ids.contains(&link.segment)) else {
+                    continue;
+                };
+                let has_ended = before.is_closed
+                    || before.marked_end.is_some()
+                    || segments.markers.cuts.contains(&before.head.id)
+                    || self.is_open(before);
+                let is_lost = !has_ended && series[at - 1..].iter().all(|one| one.head.is_promised);
+                found.push(Hole { id: link.segment, before: &before.head, after: &after.head, is_lost });
+            }
+        }
+        found
+    }
+
     /// The segments that are cut, and those that no later one continues and this cluster is not writing.
     pub(crate) fn loose_ends(&self, segments: &Segments) -> Vec<Segment> {
-        let is_open = |one: &Segment| self.open_segments.iter().any(|(head, _)| head.id == one.head.id);
-        let is_loose = |one: &&Segment| segments.markers.cuts.contains(&one.head.id) || !one.is_closed && !is_open(one);
+        // A marker would turn the loss of the next segment into a gap.
+        let holes = self.holes(segments);
+        let before_loss = BTreeSet::from_iter(holes.iter().filter(|hole| hole.is_lost).map(|hole| hole.before.id));
+        let is_loose = |one: &&Segment| {
+            segments.markers.cuts.contains(&one.head.id)
+                || !one.is_closed && !self.is_open(one) && !before_loss.contains(&one.head.id)
+        };
         segments.readable.iter().filter(is_loose).cloned().collect()
     }
 
@@ -41,7 +84,15 @@ impl Repository {
     }
 
     /// Records where a segment ends that this cluster no longer writes, and that has had at least the record `number`.
-    pub async fn mark_ended(&self, segment: PackPrefix, number: u64) -> Result<()> {
-        self.mark_end(segment, self.record_numbers(segment).await?.pop_last().unwrap_or(0).max(number)).await
+    pub async fn mark_ended(&self, head: &SegmentHead, number: u64) -> Result<()> {
+        let last = self.record_numbers(head.id).await?.pop_last();
+        if last.is_some() && self.read_head(head.id, Source::Known).await?.is_some() {
+            return self.mark_end(head.id, last.unwrap_or(0).max(number)).await;
+        }
+        // It was lost while it was being written, unless it has gone with its snapshot.
+        if self.has_info(&head.snapshot).await? && !self.is_expired(head.id).await? {
+            self.put_end_marker(&Described { segment: head.clone(), previous: None }, number).await?;
+        }
+        self.check_there().await
     }
 }

@@ -3,10 +3,11 @@
 //! A *segment* holds the numbered [`Record`]s after one backup. Each record names the one before it, also across
 //! segments, and an unbroken chain is a *timeline*. No snapshot references the archive.
 //!
-//! Modules, bottom to top: `cuts` | `segment` | `ends`, `write`, `replay` | `located`, `reader`.
+//! Modules, bottom to top: `ages`, `cuts` | `segment` | `ends`, `write`, `replay` | `located`, `reader`.
 
+mod ages;
 mod cuts;
-mod ends;
+pub(crate) mod ends;
 mod located;
 mod reader;
 pub(crate) mod replay;

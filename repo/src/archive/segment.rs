@@ -39,6 +39,22 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
+    /// For the segments of one database and schedule, the time from the start of each to that of the newest.
+    pub(crate) fn ages(series: &[&Segment]) -> Vec<u64> {
+        super::ages::ages(&Vec::from_iter(series.iter().map(|segment| segment.head.start_ms)))
+    }
+
+    /// For each of them, whether no prune can have deleted the segment before it because of its age.
+    pub(super) fn are_within_retention(series: &[&Segment]) -> Vec<bool> {
+        let (ages, mut limit_ms) = (Segment::ages(series), u64::MAX);
+        let mut found = vec![false; series.len()];
+        for at in (0..series.len()).rev() {
+            limit_ms = limit_ms.min(ages[at].saturating_add(series[at].head.retention_ms));
+            found[at] = ages[at] < limit_ms;
+        }
+        found
+    }
+
     pub(crate) fn new(head: SegmentHead, previous: Option<Link>) -> Segment {
         Segment { head, previous, known_last: 0, is_closed: false, marked_end: None }
     }
@@ -75,11 +91,13 @@ impl Segments {
             .filter(|one| one.head.source() == head.source() && one.head.schedule_id == head.schedule_id)
     }
 
-    /// Whether a prune may have deleted the absent segment that `head` describes because of its age.
-    fn has_outlived(&self, head: &SegmentHead) -> bool {
-        let later = || self.series_of(head).map(|one| &one.head).filter(|one| one.start_ms > head.start_ms);
-        let end_ms = later().map(|next| next.start_ms).min();
-        end_ms.is_some_and(|end_ms| later().any(|one| one.start_ms - end_ms >= one.retention_ms))
+    /// The segments of each database and schedule.
+    pub(crate) fn by_schedule(&self) -> impl Iterator<Item = Vec<&Segment>> {
+        let mut all: BTreeMap<_, Vec<&Segment>> = BTreeMap::new();
+        for segment in &self.readable {
+            all.entry((segment.head.source(), &segment.head.schedule_id)).or_default().push(segment);
+        }
+        all.into_values()
     }
 
     /// The segments that `is_root` accepts, and all that follow them in a timeline.
@@ -189,8 +207,14 @@ impl Repository {
         }
         let described = concurrently(absent, |(id, number)| self.read_end_marker(id, number).boxed()).await?;
         let lost = Vec::from_iter(described.into_iter().flatten().map(|one| Segment::new(one.segment, one.previous)));
-        let all = Segments { readable: segments.values().chain(&lost).cloned().collect(), ..Segments::default() };
-        segments.extend(lost.into_iter().filter(|one| !all.has_outlived(&one.head)).map(|one| (one.head.id, one)));
+        let mut all = Segments { readable: segments.values().chain(&lost).cloned().collect(), ..Segments::default() };
+        all.readable.sort_by_key(|segment| (segment.head.job, segment.head.start_ms));
+        for series in all.by_schedule() {
+            let is_kept = Segment::are_within_retention(&series).into_iter().skip(1).chain([true]);
+            for (one, _) in series.into_iter().zip(is_kept).filter(|(_, is_kept)| *is_kept) {
+                segments.entry(one.head.id).or_insert_with(|| one.clone());
+            }
+        }
         Ok(())
     }
 

@@ -75,6 +75,8 @@ pub struct Entry {
     /// Whether the target had the snapshot with a damaged info, meta or manifest part.
     pub(super) damaged_metadata: bool,
     pub(super) is_global: bool,
+    /// The ids of its cluster and database, if this copy has stored it or was to lock it.
+    pub stored_for: Option<(String, u64)>,
 }
 
 impl Entry {

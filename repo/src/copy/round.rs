@@ -76,7 +76,11 @@ impl<'a> Round<'a> {
     }
 
     pub(super) fn into_entries(self) -> Vec<Entry> {
-        self.members.into_iter().map(|(_, entry)| entry).chain(self.failed).collect()
+        let describe = |(one, entry): (Snapshot, Entry)| Entry {
+            stored_for: (one.needs_lock || !one.is_present).then_some((one.info.cluster_id, one.info.database_id)),
+            ..entry
+        };
+        self.members.into_iter().map(describe).chain(self.failed).collect()
     }
 
     /// Records an error that concerns one snapshot, and returns any other.

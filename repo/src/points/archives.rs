@@ -1,6 +1,6 @@
 //! The segments of the archive as retention sees them: what each continues, and how old it is.
 
-use super::{bases, expiry};
+use super::bases;
 use crate::archive::segment::Segment;
 use crate::format::layout::SnapshotId;
 use crate::format::record::SegmentHead;
@@ -66,11 +66,11 @@ impl Repository {
     pub fn archives(&self) -> BoxFuture<'_, Result<Archives>> {
         Box::pin(async move {
             let (segments, mut found) = (self.list_segments(Source::Known).await?, Archives::default());
-            for series in expiry::by_schedule(&segments) {
+            for series in segments.by_schedule() {
                 for segment in &series {
                     found.by_label.entry(segment.head.snapshot.label().to_owned()).or_default().insert(found.all.len());
                 }
-                let links = bases::predecessors(series.iter().copied()).into_iter().zip(expiry::ages(&series));
+                let links = bases::predecessors(series.iter().copied()).into_iter().zip(Segment::ages(&series));
                 let aged = |(segment, (previous, age_ms)): (&Segment, _)| AgedSegment {
                     segment: segment.clone(),
                     previous,

@@ -15,6 +15,8 @@ pub(crate) enum Base {
     Intact,
     /// Intact, and on hold.
     Held,
+    /// Intact, and kept only as the last verified snapshot.
+    LastVerified,
     /// A job reads it.
     Leased,
     /// A job reads it, and it is intact.
@@ -23,7 +25,7 @@ pub(crate) enum Base {
 
 impl Base {
     pub(super) fn is_intact(self) -> bool {
-        matches!(self, Base::Intact | Base::Held)
+        matches!(self, Base::Intact | Base::Held | Base::LastVerified)
     }
 }
 

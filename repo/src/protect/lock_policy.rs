@@ -149,7 +149,13 @@ impl Repository {
             let stronger = policy.filter(|policy| !own.covers(*policy));
             check.shortfall =
                 stronger.map(|policy| format!("its policy is ({policy}), but the properties say ({own})"));
-            check.raises_policy = stronger.is_none() && policy != Some(own);
+            if stored == Policy::Unreadable
+                && unless_transient(self.running_lock(LOCKING_MS).await)?
+                    .is_ok_and(|left| left.is_some_and(|left| !own.covers(left)))
+            {
+                check.shortfall = Some(format!("it has stronger locks than the ({own}) of the properties"));
+            }
+            check.raises_policy = check.shortfall.is_none() && policy != Some(own);
             return Ok(check);
         }
         match stored {
@@ -179,22 +185,34 @@ impl Repository {
         Ok(check)
     }
 
+    /// What is left in `after_ms` of the lock of `__repo_info`, which every snapshot extends.
+    async fn running_lock(&self, after_ms: u64) -> Result<Option<ObjectLock>> {
+        let longest = self.lock_state(&self.layout.repo_info()).await?.retention;
+        Ok(longest.and_then(|lock| {
+            Some(ObjectLock { mode: lock.mode, period_ms: lock.until_ms.checked_sub(now_ms() + after_ms)? })
+        }))
+    }
+
     async fn confirm_policy(&self, policy: ObjectLock) -> Result<Option<ObjectLock>> {
         if let Some(known) = self.object_lock {
             if known.covers(policy) {
                 return Ok(Some(policy));
             }
-            // Every snapshot extends the lock of `__repo_info`, which so tells whether a search can find more.
-            let longest = self.lock_state(&self.layout.repo_info()).await?.retention;
-            let left = longest.map(|lock| ObjectLock {
-                mode: lock.mode,
-                period_ms: lock.until_ms.saturating_sub(now_ms() + LOCKING_MS),
-            });
+            let left = self.running_lock(LOCKING_MS).await?;
             if left.is_none_or(|left| known.covers(left)) {
                 return Ok(Some(policy.confirmed_by(known)));
             }
         }
-        let existing = self.recent_locks(&|lock| policy.confirmed_by(lock) == policy).await?;
+        let running = self.running_lock(0).await?;
+        // A handle that has adopted nothing has searched before, and only a new lock can change the result.
+        if running.is_none()
+            && self.lock_refusal.is_some()
+            && self.lock_support_of(&self.layout.lock_probe()).await? != Some(LockSupport::Hidden)
+        {
+            return Ok(None);
+        }
+        let mut existing = self.recent_locks(&|lock| policy.confirmed_by(lock) == policy).await?;
+        existing.extend(running);
         let confirmed = existing.into_iter().chain(self.object_lock).map(|lock| policy.confirmed_by(lock));
         Ok(confirmed.max_by_key(|lock| (lock.is_compliance(), lock.period_ms)))
     }

@@ -267,7 +267,12 @@ impl Repository {
         infos.truncate(MAX_INFOS_TRIED);
         for (id, info) in infos {
             let path = self.layout.path_of(&id, &info);
-            if let Some(Retention { mode, until_ms }) = self.lock_state(&path).await?.retention {
+            let state = match self.lock_state(&path).await {
+                // Another account may own the object.
+                Err(error) if error.kind() == ErrorKind::Denied => continue,
+                state => state?,
+            };
+            if let Some(Retention { mode, until_ms }) = state.retention {
                 let period_ms = until_ms.saturating_sub(self.store.stat(&path).await?.modified_ms);
                 let lock = ObjectLock { mode, period_ms };
                 found.push(lock);

@@ -125,6 +125,8 @@ pub(crate) struct Health {
     pub(crate) snapshots: BTreeMap<SnapshotId, SnapshotHealth>,
     /// Stored only for the entries of `snapshots`.
     pub(crate) drilled: BTreeMap<SnapshotId, Drilled>,
+    /// For an unverified snapshot, since when each job of a continuous verification has read its manifests.
+    pub(crate) covered_ms: BTreeMap<SnapshotId, u64>,
     /// The records that the next write replaces.
     sources: BTreeSet<Checksum>,
     /// The corrupt records. They are not deleted, because they show that earlier findings may have been lost.
@@ -154,6 +156,8 @@ struct SnapshotEntry {
     health: SnapshotHealth,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     drilled: Option<Drilled>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    covered_ms: Option<u64>,
 }
 
 impl Health {
@@ -172,6 +176,10 @@ impl Health {
         for record in current.filter_map(|(_, record)| record) {
             health.packs.extend(record.packs.into_iter().map(|damage| (damage.pack, damage)));
             for entry in record.snapshots {
+                if let Some(ms) = entry.covered_ms {
+                    let known = health.covered_ms.entry(entry.snapshot.clone()).or_default();
+                    *known = ms.max(*known);
+                }
                 if let Some(drilled) = entry.drilled {
                     health.drilled.entry(entry.snapshot.clone()).or_default().merge(drilled);
                 }
@@ -258,6 +266,7 @@ impl Repository {
             packs: health.packs.values().take(MAX_RECORDED_PACKS).cloned().collect(),
             snapshots: snapshots
                 .map(|(snapshot, own)| SnapshotEntry {
+                    covered_ms: health.covered_ms.get(&snapshot).copied(),
                     drilled: health.drilled.get(&snapshot).cloned(),
                     snapshot,
                     health: own,
@@ -286,7 +295,7 @@ mod tests {
             nonce: PackPrefix::random(),
             replaces: replaces.iter().copied().collect(),
             packs: Vec::new(),
-            snapshots: vec![SnapshotEntry { drilled: None, snapshot, health }],
+            snapshots: vec![SnapshotEntry { drilled: None, covered_ms: None, snapshot, health }],
         })
     }
 

@@ -4,6 +4,7 @@
 use super::check::{Examiner, PackContents};
 use super::metadata::Source;
 use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
+use crate::archive::ends::Hole;
 use crate::archive::segment::{Damage, Segment, Segments, unless_outage};
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::pack::BlobEntry;
@@ -94,32 +95,47 @@ impl Repository {
         if may_write {
             self.advance_ends(self.loose_ends(&segments)).await?;
         }
-        report.warnings.extend(self.describe_holes(&segments));
+        findings.extend(self.report_holes(&segments, doubtful, report).await?);
         report.damaged_objects += findings.len() as u64;
         report.findings.extend(findings);
         report.findings.truncate(MAX_FINDINGS);
         Ok((was_refused, damaged))
     }
 
-    /// A warning if segments are absent from the middle of an archive, within its retention. Nothing shows whether they
-    /// were removed by hand, went with a dropped snapshot or were never copied here.
-    fn describe_holes(&self, segments: &Segments) -> Option<String> {
-        let (ids, mut seen) = (segments.ids(), BTreeSet::new());
-        let mut holes = segments.readable.iter().filter_map(|Segment { head, previous, .. }| {
-            let is_first = seen.insert((head.source(), &head.schedule_id));
-            let link = previous.filter(|link| !is_first && !ids.contains(&link.segment))?;
-            let keeps = |one: &Segment| one.head.start_ms.saturating_sub(head.start_ms) < one.head.retention_ms;
-            segments.series_of(head).all(keeps).then_some((head, link.segment))
-        });
-        let (next, absent) = holes.next()?;
-        Some(format!(
-            "The archive has {} gap(s) where a whole folder is absent, such as '{}' with the changes to database '{}' before \
-             snapshot {}; see SHOW ARCHIVE",
-            1 + holes.count(),
-            self.layout.segment(absent),
-            next.database,
-            next.snapshot
-        ))
+    /// Returns a finding for each `doubtful` segment that is lost from the middle of an archive, and warns of other holes.
+    async fn report_holes(
+        &self,
+        segments: &Segments,
+        doubtful: &BTreeSet<PackPrefix>,
+        report: &mut Report,
+    ) -> Result<Vec<Finding>> {
+        let (mut findings, mut gaps) = (Vec::new(), Vec::new());
+        for Hole { id, before, after, is_lost } in self.holes(segments) {
+            let (object, what) = (
+                self.layout.segment(id),
+                format!("the changes to database '{}' before snapshot {}", after.database, after.snapshot),
+            );
+            // A prune deletes several segments at once.
+            if self.was_pruned(before.id, None).await? {
+                continue;
+            }
+            if is_lost {
+                report.damaged_snapshots += 1;
+                let problem = format!(
+                    "the folder with {what} is missing; put it back, or use COPY REPOSITORY from a second copy"
+                );
+                findings.extend(doubtful.contains(&id).then(|| Finding { object, problem, ..Finding::default() }));
+            } else {
+                gaps.push(format!("'{object}' with {what}"));
+            }
+        }
+        report.warnings.extend(gaps.first().map(|first| {
+            format!(
+                "The archive has {} gap(s) where a whole folder is absent, such as {first}; see SHOW ARCHIVE",
+                gaps.len()
+            )
+        }));
+        Ok(findings)
     }
 
     async fn examine_segment(

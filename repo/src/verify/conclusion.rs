@@ -78,6 +78,10 @@ impl Repository {
         let (archived, all): (BTreeSet<PackId>, _) = all.partition(PackId::is_archived);
         let examined = self.examine_suspects(&all, examiner).await?;
         let mut health = self.health().await?;
+        // A running copy may be about to lock these. Listings report them for as long as it has not.
+        for (id, _) in health.derived.iter().filter(|(_, problem)| **problem == UNLOCKED) {
+            health.snapshots.entry(id.clone()).or_default().metadata_damage = None;
+        }
         health.packs.retain(|pack, _| !examined.contains_key(pack));
         let confirmed: BTreeSet<PackId> =
             examined.values().flatten().map(|damage| damage.pack).filter(|pack| suspects.contains(pack)).collect();
@@ -225,14 +229,28 @@ fn update(
         known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
         let Some(stamp) = stamp else { continue };
         known.checked_ms = stamp.checked_ms;
+        if inventory.metadata_damage.contains_key(id) {
+            // Its packs may not have been listed, so the pass that is under way does not cover it.
+            health.covered_ms.remove(id);
+            continue;
+        }
         if let Some(rest_since_ms) = inventory.completed.get(id) {
             known.verified_ms = known.verified_ms.max(rest_since_ms.unwrap_or(u64::MAX).min(stamp.checked_ms));
         }
+        let covered_ms = if inventory.is_part_of_pass {
+            *health.covered_ms.entry(id.clone()).or_insert(stamp.checked_ms)
+        } else {
+            0
+        };
         // A verified snapshot that is newer than the pass has only blobs that the pass has read, or that were read after it began.
-        if let Some(verified) =
-            stamp.verified.filter(|pass| *committed_ms <= pass.committed_ms || known.verified_ms > 0)
+        if let Some(pass) =
+            stamp.verified.filter(|pass| pass.covers(*committed_ms, covered_ms) || known.verified_ms > 0)
         {
-            known.verified_ms = known.verified_ms.max(verified.since_ms);
+            known.verified_ms = known.verified_ms.max(pass.since_ms);
+        }
+        if known.verified_ms > 0 {
+            health.covered_ms.remove(id);
+            health.drilled.remove(id);
         }
     }
     // Forget dropped snapshots. A verified label may have been dropped and reused, so compare its full ids.

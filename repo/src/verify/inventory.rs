@@ -37,6 +37,8 @@ pub struct Inventory {
     pub(super) referenced_packs: u64,
     /// Whether the scope is a single label.
     pub(super) is_single_label: bool,
+    /// Whether it is for a job of a continuous verification that reads only a share of the packs.
+    pub(super) is_part_of_pass: bool,
     /// Each snapshot and when it was committed.
     pub(super) snapshots: BTreeMap<SnapshotId, u64>,
     /// Findings about objects other than packs.
@@ -86,7 +88,7 @@ impl Inventory {
             (BTreeSet::from_iter(self.packs.iter().map(|pack| pack.contents.id)), BTreeSet::new());
         for (head, mut unread) in newest.into_iter().filter(|(head, _)| head.damage.is_empty()) {
             unread.packs.retain(|pack, _| !listed.contains(pack) && !self.suspects.contains(pack));
-            if !unread.packs.is_empty() && !unread.is_due(bounds) {
+            if !unread.packs.is_empty() && !unread.is_due(bounds.1) {
                 continue;
             }
             self.completed.insert(head.id.clone(), unread.rest_since_ms);
@@ -299,7 +301,8 @@ impl Repository {
         for database in databases.values_mut() {
             database.selected_bytes = std::mem::take(&mut database.packs).iter().filter(is_selected).map(size).sum();
         }
-        Ok(Inventory { mirrored, databases, ..inventory })
+        let is_part_of_pass = matches!(purpose, Purpose::Turn(_)) && (first, last) != (0, u64::MAX);
+        Ok(Inventory { is_part_of_pass, mirrored, databases, ..inventory })
     }
 
     /// Adds the packs that the manifests reference. Records damaged parts in their `SnapshotHead`.
@@ -344,6 +347,7 @@ impl Repository {
         let snapshots: BTreeSet<&SnapshotId> = heads.iter().map(|head| &head.id).collect();
         let reachable = segments.reachable(|segment| snapshots.contains(&segment.head.snapshot));
         let mut doubtful = if is_single { BTreeSet::new() } else { segments.unreadable.clone() };
+        doubtful.extend(self.holes(segments).iter().filter(|hole| hole.is_lost && !is_single).map(|hole| hole.id));
         for segment in &segments.readable {
             let id = segment.head.id;
             if !reachable.contains(&id) || is_single && !snapshots.contains(&segment.head.snapshot) {

@@ -1,13 +1,16 @@
 //! Checks single snapshots before retention deletes older ones. What concerns the whole repository is read only once.
 
+use super::check::PackContents;
 use super::inventory::{Purpose, Surroundings};
 use super::report::{Finding, MAX_FINDINGS};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::archive::segment::Segments;
+use crate::format::layout::PackId;
 use crate::points::Archives;
 use crate::read::health::Health;
 use crate::repository::Repository;
 use coffer_stdx::Result;
+use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use std::sync::{Mutex, PoisonError};
 
@@ -22,6 +25,20 @@ pub struct QuickChecks {
 }
 
 impl Repository {
+    /// Reads one pack in full, and compares it with the manifests of the snapshots with this label.
+    pub fn has_intact_pack<'a>(&'a self, label: &'a str, id: PackId) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let (heads, _) = self.heads(&Scope::Label { label: label.to_owned(), timestamp: None }).await?;
+            let (mut parts, mut blobs) = (self.parts(&heads), Vec::new());
+            while let Some((.., part)) = parts.try_next().await? {
+                blobs
+                    .extend(part.unwrap_or_default().files.iter().filter(|file| file.pack == id).map(|file| file.blob));
+            }
+            blobs.sort_by_key(|blob| blob.offset);
+            Ok(!blobs.is_empty() && self.diagnose(&PackContents { id, bytes: 0, blobs }).await?.is_none())
+        })
+    }
+
     /// Checks the repository's own objects.
     pub fn quick_checks(&self) -> BoxFuture<'_, Result<QuickChecks>> {
         Box::pin(async move {

@@ -100,3 +100,10 @@ pub struct Verified {
     /// The value of [`Inventory::newest_ms`](super::Inventory::newest_ms) at `since_ms`.
     pub committed_ms: u64,
 }
+
+impl Verified {
+    /// Whether a snapshot was there from the start of the pass, by the store's clock and by the cluster's.
+    pub(super) fn covers(self, committed_ms: u64, covered_ms: u64) -> bool {
+        committed_ms <= self.committed_ms && covered_ms <= self.since_ms
+    }
+}

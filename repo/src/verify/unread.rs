@@ -25,10 +25,10 @@ pub(super) struct Unread {
 }
 
 impl Unread {
-    /// Whether a job that checks the positions `first..=last` reads these packs too. It does if that at most doubles its
-    /// work for the database, or if it ends a pass over all packs.
-    pub(super) fn is_due(&self, (first, last): (u64, u64)) -> bool {
-        last == u64::MAX || u128::from(self.bytes) <= (u128::from(self.total_bytes) * u128::from(last - first)) >> 64
+    /// Whether a job that checks the positions up to `last` reads these packs too. A quarter of the way through a pass, it
+    /// does if at most a quarter of the snapshot is unread.
+    pub(super) fn is_due(&self, last: u64) -> bool {
+        u128::from(self.bytes) <= (u128::from(self.total_bytes) * (u128::from(last) + 1)) >> 64
     }
 }
 
@@ -58,7 +58,9 @@ impl<'a> Tracker<'a> {
         }
         let own = self.health.snapshots.get(&head.id);
         let is_sound = own.is_none_or(|own| own.damage().is_none());
-        let by_pass = self.completes.filter(|pass| head.committed_ms <= pass.committed_ms).map(|pass| pass.since_ms);
+        let covered_ms = self.health.covered_ms.get(&head.id).copied().unwrap_or(u64::MAX);
+        let by_pass =
+            self.completes.filter(|pass| pass.covers(head.committed_ms, covered_ms)).map(|pass| pass.since_ms);
         let (whole_ms, drilled) =
             (own.map(|own| own.verified_ms).filter(|ms| *ms > 0).max(by_pass), self.health.drilled.get(&head.id));
         for file in files {

@@ -254,12 +254,11 @@ async fn prune_deletes_an_old_cut_marker_whose_segment_never_arrived() {
     assert_eq!(markers.map(|(name, _)| cuts.join(name).exists()), [true, true, false]);
 }
 
-/// An archive that nobody continues, after a copy has brought it or a verification or a prune has seen it.
+/// An archive that nobody continues, after a copy has brought it or a verification has seen it.
 async fn ended_archive(dir: &Path, witness: &str) -> Repository {
     let (repository, _) = write(dir).await;
     match witness {
         "verify" => drop(repository.verify_and_record(&everything(), &()).await.unwrap()),
-        "prune" => drop(repository.prune(&Remover::default(), false).await.unwrap()),
         _ => {
             let (other, _) = limited(&Credential::None).await;
             copy(&repository, &other, None).await.unwrap();
@@ -272,7 +271,7 @@ async fn ended_archive(dir: &Path, witness: &str) -> Repository {
 
 #[tokio::test]
 async fn the_loss_of_the_last_record_or_segment_of_an_ended_timeline_is_damage_until_it_is_put_back() {
-    for (witness, levels_up) in ["verify", "prune", "copy"].into_iter().flat_map(|one| [(one, 0), (one, 2)]) {
+    for (witness, levels_up) in ["verify", "copy"].into_iter().flat_map(|one| [(one, 0), (one, 2)]) {
         let dir = tempfile::tempdir().unwrap();
         let repository = ended_archive(dir.path(), witness).await;
         let (all, aside) = (records(dir.path()), dir.path().join("aside"));
@@ -343,5 +342,34 @@ async fn the_golden_end_marker_describes_a_lost_segment() {
     std::fs::create_dir(folder.with_file_name("cuts")).unwrap();
     let marker = folder.with_file_name(format!("cuts/{}_2", last.segment));
     std::fs::write(marker, include_bytes!("../data/markers/end.json")).unwrap();
+    assert_damaged(&repository, &first).await;
+}
+
+#[tokio::test]
+async fn a_promised_segment_that_is_gone_from_the_middle_is_damage_but_only_a_gap_in_a_later_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, mut last) = write(dir.path()).await;
+    let middle = records(dir.path())[0].ancestors().nth(3).unwrap().join("2".repeat(16));
+    // The clock jumps before the last one.
+    for (id, after_ms) in [("1", 100), ("2", 200), ("3", 300), ("4", 400), ("5", 1 << 40)] {
+        let mut next = head(&id.repeat(16), sample::id(), START + after_ms);
+        next.is_promised = true;
+        last = repository.append_record(Record::after(Some(last), next)).await.unwrap().1;
+    }
+    std::fs::remove_dir_all(&middle).unwrap();
+    repository.prune(&Remover::default(), false).await.unwrap();
+    repository.verify_and_record(&everything(), &()).await.unwrap();
+    assert_damaged(&repository, &middle).await;
+    let (target, _) = limited(&Credential::None).await;
+    assert_eq!(copy(&repository, &target, None).await.unwrap().error(), None);
+    assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, []);
+}
+
+#[tokio::test]
+async fn a_segment_that_was_lost_while_it_was_open_stays_damage_when_its_timeline_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((repository, last), first) = (write(dir.path()).await, records(dir.path()).remove(0));
+    std::fs::remove_dir_all(first.ancestors().nth(2).unwrap()).unwrap();
+    repository.mark_ended(&head(sample::PREFIX, sample::id(), START), last.number).await.unwrap();
     assert_damaged(&repository, &first).await;
 }

@@ -144,3 +144,18 @@ async fn a_schedule_copies_the_log_and_the_tool_names_the_range_that_it_ends() -
     assert_eq!(db.sql().query("SHOW BACKUP LOG ON far WHERE Snapshot = 'one'").await?.len(), 1);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_snapshot_without_the_log_of_its_source_is_a_gap() -> Outcome {
+    let site = Site::small().await?;
+    let db = backed_up(&site).await?;
+    copy(&db, "SNAPSHOT one FROM d").await?;
+    report(&site, None).await?;
+    let other = site.peer().await?;
+    other
+        .cluster
+        .sql()
+        .run(&format!("CREATE REPOSITORY far WITH LOCAL ON LOCATION '{}'", site.cluster.location("far")))
+        .await?;
+    report(&other, Some("although snapshot 'one'")).await.map(drop)
+}

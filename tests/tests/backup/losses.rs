@@ -209,6 +209,10 @@ async fn a_lost_tablet_is_emptied_only_if_every_repository_is_known_to_lack_it()
     let mut db = site.database("d").await?;
     db.moments(&["SET GLOBAL rebuild_lost_tablets = false", &create_repository(&site, "b")]).await?;
     db.load_and_back_up("s").await?;
+    db.moments(&["CREATE TABLE other LIKE t", "DROP TABLE t"]).await?;
+    db.run("BACKUP SNAPSHOT without TO d").await?;
+    db.sql().job_finished("SHOW BACKUP").await?;
+    db.run("RECOVER TABLE t").await?;
     let (backend, away) = (site.cluster.node("be-1"), site.cluster.dir().join("away"));
     std::fs::rename(&backend.data, site.cluster.dir().join("dead"))?;
     let explain = "EXPLAIN RESTORE LOST TABLETS FROM b";

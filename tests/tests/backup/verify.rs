@@ -200,9 +200,8 @@ async fn a_schedule_verifies_in_turns_and_its_next_run_replaces_what_is_damaged(
     db.check_restore(&healthy).await
 }
 
-/// Checks that damage to `s1` is known although no health record has it, and that a quick verification then records it.
+/// Checks that damage to `s1` is known, and that it is recorded for `s2` too after a quick verification.
 async fn check_damage_is_remembered(db: &mut Database<'_>) -> Outcome {
-    assert!(db.files("verification").is_empty());
     assert!(db.show_snapshot("s1").await?.get("Status").starts_with("ERROR: Damaged"));
     let protection = db.sql().query("SHOW PROC '/protection'").await?;
     assert!(protection.iter().any(|row| row.get("Cause").contains("DAMAGED")), "{protection:?}");
@@ -221,6 +220,7 @@ async fn damage_that_a_restore_finds_is_remembered() -> Outcome {
     let mut db = site.database("d").await?;
     flip(&two_snapshots(&mut db).await?, 40)?;
     assert!(db.check_restore("s1").await.is_err());
+    assert!(!db.files("verification").is_empty());
     check_damage_is_remembered(&mut db).await
 }
 

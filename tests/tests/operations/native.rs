@@ -133,7 +133,8 @@ async fn object_lock_keeps_snapshots_from_retention_and_drops() -> Outcome {
     assert_eq!(each(&locked["retention"], "action"), json!(["kept", "kept"]));
     assert!(locked["retention"][0]["reason"].to_string().contains("Object Lock"), "{locked}");
     assert!(ctl("repository drop --snapshot snap_2", &vault, None, 1).await?.to_string().contains("Object Lock"));
-    assert!(ctl("native vault", &source, Some(&vault), 0).await?["warnings"].to_string().contains("locks none"));
+    // A run without the property adopts the lock.
+    assert_eq!(ctl("native vault", &source, Some(&vault), 0).await?["warnings"], json!([]));
     let unlockable = Place::s3(&s3, &s3.bucket).below("unlockable");
     assert!(
         ctl("native vault --to-property object_lock.retention=1h", &source, Some(&unlockable), 2).await?["error"]

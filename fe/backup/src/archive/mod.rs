@@ -6,6 +6,7 @@ mod origins;
 mod upload;
 
 use crate::context::Context;
+use crate::repository::weakening::locks;
 use batch::Batch;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::archive::Archive;
@@ -142,6 +143,7 @@ async fn attempt(context: &Context, state: &State, repository: &Repository, mut 
     origins::find(context, state, &open, &mut batch).await?;
     batch.record.tablets = upload::upload(context, state, repository, &batch).await?;
     let (record, link) = within_more("the repository", RECORD_TIMEOUT, open.append_record(batch.record)).await?;
+    locks::record_refusal(context, repository.id, DbId(record.segment.database_id), &open).await?;
     Ok(ArchiveStep::Stored {
         segment: link.segment.to_string(),
         number: link.number,

@@ -2,6 +2,7 @@
 
 use super::backends::{BackendMover, Route};
 use crate::context::Context;
+use crate::repository::weakening::locks;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_cluster::segments;
 use coffer_fe_meta::catalog::copy::{ArchiveCopy, CopyProgress};
@@ -72,7 +73,7 @@ impl Duty for ArchiveCopies {
             copies.newest.get(&db).is_some_and(|(newest, _)| newest.finished_ms > copy.wanted.until_ms);
         let is_superseded = has_later_copy || !state.databases.contains_key(&db);
         let target = state.repository(&copies.target)?.id;
-        match follow(context, [schedule.spec.repository, target], copy).boxed().await {
+        match follow(context, [schedule.spec.repository, target], db, copy).boxed().await {
             Ok(true) => propose(ArchiveCopyStep::Reached(copy.wanted.clone())).await.map(drop),
             Ok(false) if has_ended => propose(ArchiveCopyStep::Abandoned).await.map(drop),
             Ok(false) => Err(Error::conflict("the copy has no snapshot that leads to these changes yet")),
@@ -93,7 +94,7 @@ impl Duty for ArchiveCopies {
     }
 }
 
-async fn follow(context: &Context, [source, target]: [RepositoryId; 2], copy: &ArchiveCopy) -> Result<bool> {
+async fn follow(context: &Context, [source, target]: [RepositoryId; 2], db: DbId, copy: &ArchiveCopy) -> Result<bool> {
     let open = async |id| {
         let record = context.repository(id)?;
         within("it", context.open(&record)).await.context(|| format!("open repository {}", record.name))
@@ -103,5 +104,7 @@ async fn follow(context: &Context, [source, target]: [RepositoryId; 2], copy: &A
         (Route { context, job: JobId(0), source, target }, watch::Sender::new(CopyProgress::default()));
     let mover = BackendMover { route, progress: &progress, turn: copy.wanted.anchor.job.0 };
     let copied = copy.copied.as_ref().map(segments::last_record).transpose()?;
-    Copier::new(&from, &to, None).follow_archive(copied, segments::last_record(&copy.wanted)?, &mover).await
+    let has_arrived =
+        Copier::new(&from, &to, None).follow_archive(copied, segments::last_record(&copy.wanted)?, &mover).await?;
+    locks::record_refusal(context, target, db, &to).await.map(|()| has_arrived)
 }

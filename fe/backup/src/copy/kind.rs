@@ -21,7 +21,7 @@ use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_fe_meta::command::{CopyEnd, Extension};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::{JobId, RepositoryId};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_proto::v1;
 use coffer_repo::Repository;
 use coffer_repo::copy::{Copier, Entry, Leases, Report};
@@ -145,7 +145,15 @@ impl Copying {
         self.may_hold_leases.store(true, Ordering::Relaxed);
         let mover = BackendMover { route, progress: &self.progress, turn: self.job.id.0 };
         let mut report = copier.run(&mover, &self.leases).boxed().await?;
-        locks::record_write(context, spec.target, GLOBAL_DB, &target).await?;
+        let stored: BTreeSet<DbId> = context.meta.view(|state| {
+            let own = |(cluster, db): &(String, u64)| {
+                Some(DbId(*db)).filter(|db| *cluster == state.cluster_id && state.databases.contains_key(db))
+            };
+            report.entries.iter().flat_map(|entry| &entry.stored_for).map(|of| own(of).unwrap_or(GLOBAL_DB)).collect()
+        });
+        for db in stored {
+            locks::record_write(context, spec.target, db, &target).await?;
+        }
         report.warnings.extend(warning);
         Ok(report)
     }

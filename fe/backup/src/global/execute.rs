@@ -67,7 +67,7 @@ pub(crate) async fn write(
         let content = capture(context, &state, open.is_encrypted())?;
         let open = Box::pin(locks::refresh(context, record.id, &open, false)).await?;
         open.write_global(new, &content).await?;
-        locks::record_write(context, record.id, GLOBAL_DB, &open).await.map(|_| open.is_encrypted())
+        locks::record_write(context, record.id, GLOBAL_DB, &open).await.map(|()| open.is_encrypted())
     })
     .await?;
     log::note(context, record.id, entry).await;

@@ -91,7 +91,11 @@ pub(crate) fn of_unstored(
 /// objects only within its scope.
 pub(crate) fn of_stored(state: &State, job: &VerifyJob) -> Option<Command> {
     let is_rechecked = |known: &&UnrecordedDamage| {
-        known.pack.is_some() || job.spec.target == VerifyTarget::Repository || known.labels == [job.label()]
+        // Without a timestamp, the repository has recorded the damage, and every verification counts it.
+        known.timestamp.is_empty()
+            || known.pack.is_some()
+            || job.spec.target == VerifyTarget::Repository
+            || known.labels == [job.label()]
     };
     let known = state.unrecorded_damage.get(&job.spec.repository)?;
     change(state, job.id, Vec::new(), known.iter().filter(is_rechecked).cloned().collect())

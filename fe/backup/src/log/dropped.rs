@@ -1,6 +1,6 @@
 //! Logs DROP REPOSITORY, with the part of the repository's log that no other repository has.
 
-use super::gaps::entries;
+use super::gaps::{PATIENCE, entries, try_open};
 use super::{by_user, propose, write};
 use crate::context::Context;
 use crate::submit::simulate;
@@ -18,11 +18,8 @@ use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use futures::future::join_all;
 use std::collections::BTreeSet;
-use std::time::Duration;
 use tokio::time::timeout;
 
-/// A repository is often dropped because it is lost, so the statement waits only this long for one.
-const PATIENCE: Duration = Duration::from_secs(3);
 /// The newest batches of a copy's log in which the last entry from an unreadable repository is sought.
 const MAX_SEARCHED_BATCHES: usize = 500;
 
@@ -59,10 +56,6 @@ pub(crate) async fn drop_repository(context: &Context, repository: RepositoryId)
         }
     }
     Ok(None)
-}
-
-async fn try_open(context: &Context, record: &Repository) -> Option<coffer_repo::Repository> {
-    timeout(PATIENCE, context.open(record).boxed()).await.ok()?.ok()
 }
 
 async fn describe(

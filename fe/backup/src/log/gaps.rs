@@ -17,6 +17,8 @@ use std::time::Duration;
 const REPOSITORY: &str = "the repository";
 const DAY_MS: u64 = 86_400_000;
 const PARALLEL_READS: usize = 8;
+/// How long a statement waits for a repository that may be lost.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// The extra time for listing the snapshots of a period with days that have no log.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -27,6 +29,8 @@ pub(super) struct Search<'a> {
     pub(super) open: &'a coffer_repo::Repository,
     /// The days that have a log, oldest first.
     pub(super) days: &'a [String],
+    /// Those of the period that tell of a backup or of a gap.
+    pub(super) with_backups: BTreeSet<String>,
     pub(super) period: &'a RangeInclusive<u64>,
 }
 
@@ -36,13 +40,32 @@ pub(super) async fn entries(open: &coffer_repo::Repository, names: Vec<BatchName
         async move {
             match open.read_log::<Entry>(&name).await {
                 Ok(Some(batch)) => Ok(Vec::from_iter(std::iter::repeat(batch.cluster_id).zip(batch.entries))),
-                Err(error) if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotSupported) => Err(error),
+                Err(error)
+                    if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Denied | ErrorKind::NotSupported) =>
+                {
+                    Err(error)
+                }
                 _ => Ok(Vec::new()),
             }
         }
         .boxed()
     };
     stream::iter(names).map(read).buffered(PARALLEL_READS).boxed().try_concat().await
+}
+
+pub(super) async fn try_open(context: &Context, record: &Repository) -> Option<coffer_repo::Repository> {
+    tokio::time::timeout(PATIENCE, context.open(record).boxed()).await.ok()?.ok()
+}
+
+/// Whether the first or the second of `days` has the entry of this backup.
+async fn has_backup(open: &coffer_repo::Repository, days: &[String], label: &str) -> Result<bool> {
+    for day in days.iter().take(2) {
+        let found = entries(open, open.log_batches(day).await?).await?;
+        if found.iter().any(|(_, entry)| entry.kind == kind::BACKUP && entry.label == label) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether the repository at `location` is the one that was dropped at `at_ms`, and not a new one in its place.
@@ -120,14 +143,11 @@ impl Search<'_> {
         false
     }
 
-    /// A day without entries is a gap if a backup was made here on that day.
+    /// A day without entries of backups is a gap if a snapshot of that day is here, unless its source has the log.
     async fn of_lost_days(&self, since_ms: u64) -> Result<Vec<Entry>> {
         let until_ms = now_ms().min(*self.period.end());
-        let is_empty = |ms: u64| self.days.binary_search(&day_of(ms)).is_err();
-        if since_ms > until_ms
-            || !(since_ms / DAY_MS..=until_ms / DAY_MS).any(|day| is_empty(day * DAY_MS))
-            || self.open.has_copies().await?
-        {
+        let is_empty = |ms: u64| !self.with_backups.contains(&day_of(ms));
+        if since_ms > until_ms || !(since_ms / DAY_MS..=until_ms / DAY_MS).any(|day| is_empty(day * DAY_MS)) {
             return Ok(Vec::new());
         }
         let waiting = self.state.extensions().backup_log.outboxes.values().flat_map(|outbox| outbox.entries.values());
@@ -143,6 +163,22 @@ impl Search<'_> {
             {
                 let first = witnesses.entry(day_of(ms)).or_insert((ms, one.id.clone()));
                 *first = first.clone().min((ms, one.id));
+            }
+        }
+        if !witnesses.is_empty() && self.open.has_copies().await? {
+            for other in self.state.repositories.values() {
+                if other.id != self.record.id
+                    && let Some(open) = try_open(self.context, other).await
+                {
+                    let days = open.log_days().await?;
+                    for (day, (_, id)) in witnesses.clone() {
+                        if has_backup(&open, &days[days.partition_point(|earlier| *earlier < day)..], id.label())
+                            .await?
+                        {
+                            witnesses.remove(&day);
+                        }
+                    }
+                }
             }
         }
         let (mut gaps, mut next) = (Vec::new(), (None, Vec::new()));

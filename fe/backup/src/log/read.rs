@@ -40,12 +40,8 @@ pub async fn read(
     let mut waiting = outbox.entries.clone();
     let days = day_of(*period.start())..=day_of(*period.end());
     let logged = within("the repository", open.log_days()).await?;
-    let gaps = gaps::Search { context, state: &state, record: &record, open: &open, days: &logged, period: &period }
-        .all()
-        .boxed()
-        .await?;
-    take(gaps.into_iter().map(|entry| Logged { entry, cluster_id: String::new(), is_stored: true }).collect())?;
-    for day in logged.into_iter().filter(|day| days.contains(day)) {
+    let mut with_backups = BTreeSet::new();
+    for day in logged.clone().into_iter().filter(|day| days.contains(day)) {
         let mut names = within("the repository", open.log_batches(&day)).await?;
         names.retain(|name| name.first_ms <= *period.end() && name.last_ms >= *period.start());
         names.sort_by_key(|name| name.first_ms);
@@ -60,9 +56,25 @@ pub async fn read(
                     waiting.remove(&one.entry.id);
                 }
             }
+            if batch.iter().any(|one| [kind::BACKUP, kind::GAP].contains(&one.entry.kind.as_str())) {
+                with_backups.insert(day.clone());
+            }
             take(batch)?;
         }
     }
+    let gaps = gaps::Search {
+        context,
+        state: &state,
+        record: &record,
+        open: &open,
+        days: &logged,
+        with_backups,
+        period: &period,
+    }
+    .all()
+    .boxed()
+    .await?;
+    take(gaps.into_iter().map(|entry| Logged { entry, cluster_id: String::new(), is_stored: true }).collect())?;
     // An unmounted folder would look like an empty log.
     within("the repository", open.check_there()).await?;
     let waiting = write::gap(&outbox, repository).into_iter().chain(waiting.into_values());
@@ -73,7 +85,7 @@ pub async fn read(
 async fn read_batch(open: &coffer_repo::Repository, repository: &str, name: &BatchName) -> Result<Vec<Logged>> {
     let (cluster_id, entries) = match within("the repository", open.read_log::<Entry>(name)).await {
         Ok(batch) => batch.map(|batch| (batch.cluster_id, batch.entries)).unwrap_or_default(),
-        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotSupported) => {
+        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Denied | ErrorKind::NotSupported) => {
             let mut gap = Entry::new(kind::GAP, repository);
             (gap.at_ms, gap.outcome, gap.detail) = (name.first_ms, outcome::DAMAGED.to_owned(), error.to_string());
             (String::new(), vec![gap])

@@ -1,14 +1,17 @@
 //! Checks that no attached repository has a lost tablet, before `allow_empty` gives up its rows.
 
-use super::search::{self, Lost};
+use super::search::{self, Lost, Searched};
 use crate::context::Context;
 use crate::repository::flush::flush;
-use crate::repository::points::{self, Listing};
-use coffer_fe_cluster::repositories::within;
+use crate::repository::points::{self, Listing, READ_TIMEOUT};
+use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_proto::ids::TabletId;
-use coffer_stdx::{Error, Result};
+use coffer_repo::SnapshotId;
+use coffer_repo::archive::Ending;
+use coffer_repo::points::RecoveryPoint;
+use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::OnceCell;
@@ -70,17 +73,26 @@ async fn search_in(
     objections: &mut Objections,
 ) -> Result<()> {
     let name = &listing.repository.name;
-    for source in search::sources(context, listing, database, lost).await? {
-        let text = format!("Repository {name} has them; use RESTORE LOST TABLETS FROM {name}");
+    let Searched { sources, points, abandoned } = search::sources(context, listing, database, lost, true).await?;
+    for source in sources {
+        let text = format!("Repository {name} has them; repeat the statement with FROM {name}");
         let found = source.versions.iter().filter(|(_, version)| **version > Some(FIRST_VERSION));
         objections.extend(found.map(|(tablet, _)| (*tablet, text.clone())));
     }
-    if let Some(unreadable) = listing.snapshots.iter().find(|one| one.damage.is_some()) {
-        return Err(Error::corrupt(format!("snapshot {} is unreadable", unreadable.entry.label)));
+    for (tablet, snapshot) in abandoned.into_iter().chain(before_recovery(listing, database, lost).await?) {
+        let text = format!(
+            "Repository {name} has their table from before a recovery, as in snapshot {}; RESTORE the table",
+            snapshot.label()
+        );
+        objections.entry(tablet).or_insert(text);
     }
-    let points = listing.points.database(&listing.state.cluster_id, database.id.0);
-    let damaged =
-        Vec::from_iter(points.into_iter().flat_map(|one| one.points()).filter(|point| point.damage.is_some()));
+    let unreadable = listing.snapshots.iter().find(|one| one.damage.is_some()).map(|one| &one.entry.label);
+    if let Some(entry) = unreadable.or(listing.strays.first().map(|stray| &stray.path)) {
+        let text = format!("Repository {name} may have them in '{entry}', which cannot be read; repair or remove it");
+        lost.iter().for_each(|(.., tablet)| _ = objections.entry(tablet.id).or_insert_with(|| text.clone()));
+    }
+    let is_damaged = |point: &&RecoveryPoint| point.damage.is_some() || matches!(point.ending, Some(Ending::Damage(_)));
+    let damaged = Vec::from_iter(points.points().iter().filter(is_damaged));
     for point in damaged {
         let info = within("the repository", listing.open.read_info(&point.snapshot)).await?;
         let partitions = BTreeSet::from_iter(info.tables.iter().flat_map(|table| &table.partitions).map(|one| one.id));
@@ -95,4 +107,34 @@ async fn search_in(
         }
     }
     Ok(())
+}
+
+/// The tablets whose partitions are in the last backup of the cluster from which RESTORE ALL DATABASES took the database.
+/// Their ids differ there, so they are matched by name.
+async fn before_recovery(
+    listing: &Listing,
+    database: &Database,
+    lost: &[Lost<'_>],
+) -> Result<Vec<(TabletId, SnapshotId)>> {
+    let from = listing.state.extensions().recovered.get(&database.id);
+    let mut points =
+        from.and_then(|from| listing.points.database(&from.cluster_id, from.database_id)).cloned().unwrap_or_default();
+    let newest = listing.open.best_state(&mut points, u64::MAX, &|_| true).boxed();
+    let Some((point, located)) = within_more("the repository", READ_TIMEOUT, newest).await? else {
+        return Ok(Vec::new());
+    };
+    let meta = match located {
+        Some(located) => located.meta,
+        None => {
+            within("the repository", async {
+                listing.open.read_meta(&listing.open.read_info(&point.snapshot).await?).await
+            })
+            .await?
+        }
+    };
+    let is_there = |(table, partition, _): &&Lost<'_>| {
+        let mut stored = meta.tables.iter().filter(|one| one.name == table.name).flat_map(|one| &one.partitions);
+        stored.any(|one| one.name == partition.name && one.visible_version > FIRST_VERSION)
+    };
+    Ok(lost.iter().filter(is_there).map(|(.., tablet)| (tablet.id, point.snapshot.clone())).collect())
 }

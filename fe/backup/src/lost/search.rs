@@ -52,34 +52,52 @@ impl Source {
     }
 }
 
-/// The points to restore from, newest first. Damaged points are passed over, and newly found damage is recorded.
+/// What a repository has of some lost tablets.
+#[derive(Default)]
+pub(super) struct Searched {
+    /// The points to restore from, newest first.
+    pub(super) sources: Vec<Source>,
+    /// The database's points, with the damage that the search has found.
+    pub(super) points: DatabasePoints,
+    /// The tablets that a snapshot has with a version which a metadata recovery abandoned.
+    pub(super) abandoned: BTreeMap<TabletId, SnapshotId>,
+}
+
+/// Damaged points are passed over, and newly found damage is recorded. Only an exhaustive search goes on behind a whole
+/// point that lacks a tablet, which may have been in the recycle bin at that time.
 pub(super) async fn sources(
     context: &Context,
     listing: &Listing,
     database: &Database,
     lost: &[Lost<'_>],
-) -> Result<Vec<Source>> {
-    let Some(points) = listing.points.database(&listing.state.cluster_id, database.id.0) else { return Ok(Vec::new()) };
-    let (mut points, mut findings) = (points.clone(), Findings::default());
-    let searching = search(context, listing, &mut points, database.id, lost.to_vec());
-    let found = within_more("the repository", READ_TIMEOUT, searching.boxed()).await;
-    findings.add_replay(&listing.state, listing.repository.id, points);
-    listing.record(context, findings).await.and(found)
+    is_exhaustive: bool,
+) -> Result<Searched> {
+    let Some(points) = listing.points.database(&listing.state.cluster_id, database.id.0) else {
+        return Ok(Searched::default());
+    };
+    let (mut searched, mut findings) =
+        (Searched { points: points.clone(), ..Searched::default() }, Findings::default());
+    let searching = search(context, listing, &mut searched, database.id, lost.to_vec(), is_exhaustive);
+    let outcome = within_more("the repository", READ_TIMEOUT, searching.boxed()).await;
+    findings.add_replay(&listing.state, listing.repository.id, searched.points.clone());
+    listing.record(context, findings).await.and(outcome).map(|()| searched)
 }
 
 async fn search(
     context: &Context,
     listing: &Listing,
-    points: &mut DatabasePoints,
+    searched: &mut Searched,
     db: DbId,
     mut left: Vec<Lost<'_>>,
-) -> Result<Vec<Source>> {
-    let (open, mut tried, mut found) = (&listing.open, Vec::<RecoveryPoint>::new(), Vec::new());
+    is_exhaustive: bool,
+) -> Result<()> {
+    let (Searched { sources: found, points, abandoned }, open, mut tried) = (searched, &listing.open, BTreeSet::new());
+    let key = |point: &RecoveryPoint| (point.start_ms, point.end_ms, point.is_range(), point.snapshot.clone());
     while !left.is_empty() {
         let may_have = |point: &RecoveryPoint| {
             left.iter().any(|(table, partition, _)| !point.lost.has(&table.name, &partition.name))
         };
-        let accepts = |point: &RecoveryPoint| point.damage.is_none() && may_have(point) && !tried.contains(point);
+        let accepts = |point: &RecoveryPoint| point.damage.is_none() && may_have(point) && !tried.contains(&key(point));
         let Some((point, located)) = open.best_state(points, u64::MAX, &accepts).await? else { break };
         let info = open.read_info(located.as_ref().map_or(&point.snapshot, |located| &located.base)).await?;
         let (meta, archived) = match located {
@@ -87,7 +105,12 @@ async fn search(
             _ => (open.read_meta(&info).await?, None),
         };
         let former_ids = former_ids(&listing.state, &meta, &left);
-        let versions = take_matches(&meta, !point.partial, &former_ids, &mut left);
+        let versions = take_matches(&meta, !point.partial && !is_exhaustive, &former_ids, &mut left);
+        let stored =
+            BTreeSet::from_iter(meta.tables.iter().flat_map(|table| &table.partitions).flat_map(|one| &one.tablets));
+        for (.., tablet) in left.iter().filter(|(.., tablet)| stored.contains(&tablet.id.0)) {
+            abandoned.entry(tablet.id).or_insert_with(|| point.snapshot.clone());
+        }
         if !versions.is_empty() {
             let has_changes = match archived {
                 Some(archived) => has_written(context, db, archived.record).await,
@@ -107,9 +130,9 @@ async fn search(
             );
             found.push(Source { snapshot: info.id()?, manifests, at_ms: point.end_ms, own, versions, former_ids });
         }
-        tried.push(point);
+        tried.insert(key(&point));
     }
-    Ok(found)
+    Ok(())
 }
 
 /// A rollback gives a tablet a new id. Maps each lost tablet that was rolled back after the recovery point `meta` to the id

@@ -70,7 +70,8 @@ impl Request<'_> {
                 format!("Job {} is restoring lost tablets; see SHOW RESTORE, and then repeat the statement", job.id);
             return Ok(Planned { steps: by_table(&database.name, lost.iter(), "RUNNING", &message), job: None });
         }
-        let mut sources = search::sources(context, self.listing, database, &lost).await?;
+        let mut sources =
+            search::sources(context, self.listing, database, &lost, self.accepts == Remedy::Empty).await?.sources;
         let objections = self.choose_empty(database, &lost, &mut sources).await?;
         for source in &sources {
             let (groups, sizes) = (plan::groups(&state, &lost, source), self.sizes(source).await?);
@@ -110,7 +111,6 @@ impl Request<'_> {
             return Ok(Objections::new());
         }
         let objections = self.elsewhere.objections(self.context, self.listing, database, &missing).await;
-        sources.iter_mut().for_each(|source| source.versions.retain(|_, version| version.is_some()));
         sources.push(Source::none(now_ms())?);
         for (_, partition, tablet) in missing.iter().filter(|(.., tablet)| !objections.contains_key(&tablet.id)) {
             // A job restores all tablets of a partition at one version.
@@ -142,7 +142,7 @@ impl Request<'_> {
         let action = match group.remedy {
             remedy if remedy > self.accepts => {
                 message = format!(
-                    "No backup has them, because they were created, truncated or restored after the last one. RESTORE the table, or set \"{ALLOW_EMPTY}\" = \"true\" to give up their rows"
+                    "The last backup lacks them, because they were created, truncated, recovered or restored since. RESTORE the table, or set \"{ALLOW_EMPTY}\" = \"true\" to search all backups and give up the rows that none has"
                 );
                 "SKIP"
             }

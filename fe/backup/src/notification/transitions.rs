@@ -26,6 +26,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// A table that cannot be read is announced after this long, so that a quick restart of a backend is not.
 const OUTAGE_DELAY: Duration = Duration::from_secs(5);
+/// The causes that are announced as `damaged`.
+const DAMAGE: [Cause; 4] = [Cause::Damaged, Cause::Unavailable, Cause::SetAside, Cause::Unlocked];
+const CAUSES: &str = ". Causes: ";
 const MAX_DATABASES_PER_ENTRY: usize = 100;
 
 #[derive(Clone)]
@@ -69,10 +72,10 @@ impl Duty for Transitions {
                     || coverage::halted_jobs(&state, &state.databases[db]).next().is_some()
                     || schedules().next().is_some() && schedules().all(|schedule| schedule.paused),
             };
-            let now = problems(&findings.collect::<Vec<_>>(), jobs, before);
-            if !now.keys().eq(before.keys()) {
-                changes.push((*db, now));
-            }
+            let findings = Vec::from_iter(findings);
+            changes.extend(
+                updates(&findings, problems(&findings, jobs, before), before).into_iter().map(|now| (*db, now)),
+            );
         }
         for databases in changes.chunks(MAX_DATABASES_PER_ENTRY) {
             let change = NotificationChange::Health { databases: databases.to_vec(), now_ms: now_ms() };
@@ -105,6 +108,33 @@ struct Jobs {
     has_failed: bool,
     /// Whether the running job is stalled or paused, all schedules are paused, or a table cannot be read.
     is_halted: bool,
+}
+
+/// The reports that lead from `before` to `now`. Pure.
+///
+/// Several causes share the event `damaged`, and one that lasts for days must not silence another. So the reported text
+/// ends with the causes, unless that is only DAMAGED, and a new cause first withdraws the old report.
+fn updates(findings: &[(Cause, &str)], mut now: Problems, before: &Problems) -> Vec<Problems> {
+    let damage = Vec::from_iter(findings.iter().filter(|(cause, _)| DAMAGE.contains(cause)));
+    let reported = before
+        .get(&EventKind::Damaged)
+        .map(|text| text.rsplit_once(CAUSES).map_or(Cause::Damaged.name(), |(_, names)| names));
+    let known = BTreeSet::from_iter(reported.into_iter().flat_map(|names| names.split(", ")));
+    let current = BTreeSet::from_iter(damage.iter().map(|(cause, _)| cause.name()));
+    let new = damage.iter().find(|(cause, _)| !known.contains(cause.name()));
+    if let Some((_, text)) = new.or(damage.first()) {
+        let names = Vec::from_iter(current.iter().copied()).join(", ");
+        let suffix = if names == Cause::Damaged.name() { String::new() } else { format!("{CAUSES}{names}") };
+        now.insert(EventKind::Damaged, format!("{text:.MAX_EVENT_CHARS$}{suffix}"));
+    }
+    if new.is_some() && reported.is_some() {
+        let mut withdrawn = before.clone();
+        withdrawn.remove(&EventKind::Damaged);
+        withdrawn.entry(EventKind::Failed).or_default();
+        return vec![withdrawn, now];
+    }
+    let has_changed = !now.keys().eq(before.keys()) || !current.is_empty() && current != known;
+    Vec::from_iter(has_changed.then_some(now))
 }
 
 /// The problems to report for these findings, given those reported before. Pure.
@@ -158,5 +188,20 @@ mod tests {
             after(&[], &[Cause::Unwritable, Cause::Stalled], Jobs { has_failed: true, ..idle }),
             [Failed, Stalled]
         );
+    }
+
+    #[test]
+    fn a_lasting_cause_of_damage_does_not_silence_a_new_one() {
+        let (aside, dead) = ((Cause::SetAside, "aside"), (Cause::Unavailable, "dead"));
+        let (mut reported, mut announced) = (Problems::new(), Vec::new());
+        for findings in [&[aside][..], &[aside], &[aside, dead], &[aside, dead], &[aside], &[aside, dead]] {
+            for now in updates(findings, problems(findings, Jobs::default(), &reported), &reported) {
+                assert!(!now.is_empty(), "that would announce a recovery");
+                let text = now.get(&EventKind::Damaged).filter(|_| !reported.contains_key(&EventKind::Damaged));
+                announced.extend(text.and_then(|text| text.split('.').next()).map(str::to_owned));
+                reported = now;
+            }
+        }
+        assert_eq!(announced, ["aside", "dead", "dead"]);
     }
 }

@@ -330,7 +330,9 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     let properties = context.backends.keyring().seal(&properties)?;
     let change = AlteredRepository { repository: repository.id, properties, limits };
     let _location_lock = if sets_policy { Some(folder::lock(&repository.location).await) } else { None };
-    context.meta.propose(Command::AlterRepository(change)).await?;
+    let altering = context.meta.propose(Command::AlterRepository(change));
+    // After a failover, the statement must run again to store the policy.
+    if sets_policy { coffer_fe_raft::preparatory(altering).await } else { altering.await }?;
     match lockable {
         // The policy comes second, so that no crash weakens it without the event.
         Some(open) if sets_policy => within("it", locks::replace(context, &repository, &open).boxed()).await.context(

@@ -1,7 +1,7 @@
 //! What reading recovery points reveals about a repository, and the one function that records it.
 
 use crate::context::Context;
-use coffer_fe_cluster::repositories::within_more;
+use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::archive::Archive;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
@@ -11,11 +11,12 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::SnapshotId;
+use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Added to the repository timeout for writing the markers of one listing, which may be thousands.
@@ -117,7 +118,8 @@ impl Findings {
             }
         }
         if !self.damaged_snapshots.is_empty() || self.replayed.iter().any(DatabasePoints::has_discovered_damage) {
-            let found = UnrecordedDamage { pack: None, labels: Vec::new(), timestamp: String::new() };
+            let timestamp = recorded.unstored.as_ref().map(|_| timestamp_text(now_ms())).unwrap_or_default();
+            let found = UnrecordedDamage { pack: None, labels: Vec::new(), timestamp };
             note_damage(context, repository.id, vec![found]).await?;
         }
         for ((db, schedule), Gap { newest_job, reason, warning }) in self.gaps {
@@ -150,6 +152,34 @@ pub(crate) async fn note_damage(
         return Ok(());
     }
     preparatory(context.propose(Extension::Evidence(EvidenceChange::Damage { repository, found }))).await.map(drop)
+}
+
+/// Withdraws the unrecorded damage to the packs of these snapshots that have been put back. Stops at the first that has not.
+pub(crate) async fn recheck_packs(
+    context: &Context,
+    repository: &Repository,
+    labels: &BTreeSet<&String>,
+) -> Result<()> {
+    let known = context
+        .meta
+        .view(|state| state.unrecorded_damage.get(&repository.id).filter(|_| state.rules >= CLAIMS).cloned());
+    let (mut known, mut withdrawn) = (known.unwrap_or_default(), Vec::new());
+    known.retain(|one| one.pack.is_some() && matches!(&one.labels[..], [label] if labels.contains(label)));
+    if known.is_empty() {
+        return Ok(());
+    }
+    let open = within("the repository", context.open(repository)).await?;
+    for one in known {
+        let pack = one.pack.as_deref().unwrap_or_default().parse()?;
+        if !within("the repository", open.has_intact_pack(&one.labels[0], pack)).await.unwrap_or(false) {
+            break;
+        }
+        withdrawn.push(one);
+    }
+    if !withdrawn.is_empty() {
+        context.propose(Extension::Evidence(EvidenceChange::Intact { repository: repository.id, withdrawn })).await?;
+    }
+    Ok(())
 }
 
 /// Why the archive's latest changes cannot be restored, although the metadata says that they can.

@@ -24,7 +24,6 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::time;
 use coffer_proto::ids::{PartitionId, RepositoryId};
 use coffer_repo::Listed;
-use coffer_stdx::ErrorKind;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -238,18 +237,14 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     Health { findings, newest, copy, leaves_rows_out, former_name, archive_check_age: None, unreadable, lost_tablets }
 }
 
-/// Findings for the scheduled verifications that did not finish. The damage that a finished one has found is reported as such.
 fn failed_verifications(state: &State, database: &Database) -> Vec<Finding> {
     let finding = |schedule: &Schedule| {
-        let failure = schedule.verify_error.as_ref()?;
-        let job = state
-            .verifications
-            .values()
-            .rfind(|job| job.schedule() == Some(&schedule.id) && job.times.finished == failure.at_ms)?;
-        let cause =
-            if job.error.as_ref()?.kind == ErrorKind::Cancelled.name() { Cause::Cancelled } else { Cause::Failing };
-        let text = format!("The verification of schedule {} did not finish: {}", schedule.spec.name, failure.message);
-        Some(Finding::new(Status::Warning, cause, text))
+        let text = format!(
+            "The verification of schedule {} failed: {}",
+            schedule.spec.name,
+            schedule.verify_error.as_ref()?.message
+        );
+        Some(Finding::new(Status::Warning, Cause::Failing, text))
     };
     schedules(state, database).filter_map(finding).collect()
 }
@@ -301,8 +296,8 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     found
 }
 
-/// The stalled or paused jobs that protect a database: its backup, and its schedules' copies and drills. A restore counts
-/// too, because no backup can start beside it.
+/// The stalled or paused jobs that protect a database: its backup, and its schedules' copies, verifications and drills.
+/// A restore counts too, because no backup can start beside it.
 pub(crate) fn halted_jobs<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = JobSummary<'a>> {
     let Extensions { schedule_copies, drills, .. } = state.extensions();
     let is_copying = move |job| {
@@ -312,6 +307,7 @@ pub(crate) fn halted_jobs<'a>(state: &'a State, database: &'a Database) -> impl 
     let halted = state.job_conditions.keys().filter_map(|job| state.job_summary(*job)).filter(|job| job.is_active);
     halted.filter(move |job| match job.kind {
         Kind::Copy => is_copying(job.id),
+        Kind::Verify => schedules(state, database).any(|one| job.schedule == Some(&one.spec.name)),
         Kind::Drill => job.schedule.is_some() && drills.get(&job.id).is_some_and(|drill| drill.db == Some(database.id)),
         _ => job.database.is_some_and(|(db, _)| db == database.id),
     })

@@ -14,10 +14,9 @@ const MIN_GRACE_MS: u64 = 60_000;
 pub(super) fn deadline_ms(schedule: &Schedule, ledger: Option<&Ledger>, finished_ms: u64, now_ms: u64) -> Option<u64> {
     let (current, all) = (Slots::of(schedule), ledger.into_iter().flat_map(Ledger::earlier_timings));
     let since = Vec::from_iter(all.filter(|earlier| (finished_ms..=now_ms).contains(&earlier.until_ms)));
-    let unchanged_ms = deadline_by(current, finished_ms)?;
     // Changes that keep postponing the next run must not hide that there is none.
     if since.len() >= MAX_EARLIER_TIMINGS {
-        return Some(unchanged_ms);
+        return deadline_by(current, finished_ms);
     }
     let (mut from_ms, mut deadlines) = (finished_ms, Vec::new());
     for earlier in since {
@@ -27,7 +26,7 @@ pub(super) fn deadline_ms(schedule: &Schedule, ledger: Option<&Ledger>, finished
         }
         from_ms = from_ms.max(earlier.until_ms);
     }
-    deadlines.into_iter().chain(deadline_by(current, from_ms)).min().max(Some(unchanged_ms))
+    deadlines.into_iter().chain(deadline_by(current, from_ms)).min()
 }
 
 fn deadline_by(slots: Slots<'_>, after_ms: u64) -> Option<u64> {

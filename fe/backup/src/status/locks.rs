@@ -15,8 +15,8 @@ pub(super) fn problems(state: &State, db: DbId, repositories: BTreeSet<Repositor
             ));
         }
         let (what, why) = match lock.unlocked.get(&db) {
-            Some(why) => ("backup", why),
-            None => ("copy or global snapshot", lock.unlocked.get(&GLOBAL_DB)?),
+            Some(why) => ("backup or archived change", why),
+            None => ("global or foreign snapshot", lock.unlocked.get(&GLOBAL_DB)?),
         };
         Some(format!(
             "The last {what} in repository {name} was stored without its Object Lock: {why}. Repeat it once locking works"

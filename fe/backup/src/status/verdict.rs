@@ -2,8 +2,12 @@
 
 use super::cause::Cause;
 use super::coverage::{self, Finding, Health, Status};
+use super::lost;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::state::State;
+
+/// A longer word with digits is taken for a label or a path.
+const MAX_NAME_BYTES: usize = 15;
 
 /// Most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +58,9 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
     use Verdict::{AtRisk, Check};
     match cause {
         Cause::Unavailable => (AtRisk, "bring back the backend or its disk, or see EXPLAIN RESTORE LOST TABLETS"),
-        Cause::Damaged => (AtRisk, "see SHOW VERIFY, then run REPAIR SNAPSHOT or take a full backup"),
+        Cause::Damaged => {
+            (AtRisk, "run VERIFY REPOSITORY and see SHOW VERIFY, then run REPAIR SNAPSHOT or take a full backup")
+        }
         Cause::SetAside => (AtRisk, "load the rows that are set aside into a table, or dismiss them"),
         Cause::Unwritable => {
             (AtRisk, "free space with DROP SNAPSHOT and PRUNE, or restore access; see SHOW REPOSITORIES")
@@ -78,10 +84,16 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
 /// A text that is equal for databases with the same schedules and problems, apart from their own names and from numbers,
 /// times and labels. `None` if the database has no problem.
 pub fn signature(state: &State, database: &Database, health: &Health) -> Option<String> {
-    let is_own = |word: &&str| *word == database.name || word.contains(|one: char| one.is_ascii_digit());
+    let is_own = |word: &&str| {
+        let is_name_or_status = word.len() <= MAX_NAME_BYTES && word.contains(char::is_alphabetic) || word.len() == 3;
+        *word == database.name || word.contains(|one: char| one.is_ascii_digit()) && !is_name_or_status
+    };
+    let lost = lost::problem(state, database);
     let shape = |finding: &Finding| {
-        // One dead backend hits other tables in each database.
-        let text = if finding.cause? == Cause::Unavailable { "" } else { &finding.text };
+        // One dead backend or one recovery hits other tables in each database.
+        let names_tables =
+            matches!(finding.cause?, Cause::Unavailable | Cause::SetAside) || lost.as_ref() == Some(&finding.text);
+        let text = if names_tables { "" } else { &finding.text };
         let words = text.split([' ', '\'', '`', ',', ';', ':']).filter(|word| !is_own(word));
         Some(Vec::from_iter(words.chain([finding.cause?.name()])).join(" "))
     };

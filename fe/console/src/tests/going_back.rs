@@ -176,7 +176,7 @@ async fn recover_asks_first_only_if_it_takes_rows_out_of_a_table() {
     *browser.cluster.failing.lock().unwrap() = Some("RECOVER");
     confirm(&browser, "/recover", &form, &review).await;
     assert_eq!(browser.executed(), ["RECOVER PARTITION `p` 2 FROM `d`.`t` REPLACE"]);
-    assert!(browser.get("/undo").await.text.contains("Only 1 of 2 statements ran"));
+    assert!(browser.get("/undo").await.text.contains("It is broken"));
 }
 
 #[tokio::test]

@@ -108,6 +108,10 @@ pub(super) fn repository_dropped(state: &mut State, id: RepositoryId) {
         return;
     }
     waiting.iter().flat_map(|outbox| outbox.entries.values()).for_each(|entry| pass_on(state, entry));
+    if let Some(discarded) = waiting.map(|outbox| outbox.dropped).filter(|count| *count > 0) {
+        let log = &mut state.resilience.backup_log;
+        log.outboxes.values_mut().chain(&mut log.unassigned).for_each(|outbox| outbox.dropped += discarded);
+    }
     let Some((_, entry)) = state.resilience.backup_log.unfinished.remove(&drop_key(id)) else { return };
     let entry = numbered(state, entry);
     pass_on(state, &entry);

@@ -12,6 +12,9 @@ pub(super) fn change(state: &mut State, change: &EvidenceChange, now_ms: u64) {
                 job_condition::note_damage(state, *repository, found, &[]);
             }
         }
+        EvidenceChange::Intact { repository, withdrawn } => {
+            job_condition::note_damage(state, *repository, &[], withdrawn)
+        }
         EvidenceChange::ReadBack(databases) => {
             for db in databases {
                 state.resilience.read_back.insert(*db, now_ms);

@@ -102,6 +102,8 @@ fn change_definition(
     if earlier != timing_until(schedule, now_ms) && state.rules >= feature_version::CLAIMS {
         with_ledger(state, id, |Ledger { earlier_timings: all, .. }| {
             all.push(earlier);
+            // A paused schedule has missed no run.
+            all.retain(|_| !is_paused);
             all.drain(..all.len().saturating_sub(MAX_EARLIER_TIMINGS));
         });
     }

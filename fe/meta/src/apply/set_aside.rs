@@ -25,7 +25,9 @@ pub(super) fn change(state: &mut State, change: &SetAsideChange) -> Result<()> {
             }
             aside.loading.insert(*transaction, copies.clone());
         }
-        SetAsideChange::Dismiss { tables } => {
+        SetAsideChange::Dismiss { tables, unlisted } => {
+            aside.unlisted.values_mut().for_each(|tablets| tablets.retain(|id| !unlisted.contains(id)));
+            aside.unlisted.retain(|_, tablets| !tablets.is_empty());
             let copies =
                 tables.iter().filter_map(|id| aside.tables.remove(id)).flat_map(|table| table.copies).collect();
             resolve(aside, copies);
@@ -153,11 +155,19 @@ mod tests {
     fn a_replica_that_appears_later_counts_only_for_what_is_new() {
         let mut sample = Sample::new();
         list(&mut sample, 0, 5, Lineage::default());
-        sample.ok(&Extension::SetAside(SetAsideChange::Dismiss { tables: vec![sample.table] }).at(2));
+        let unlisted = BTreeSet::from([TabletId(8)]);
+        sample.state.resilience.lost.set_aside.unlisted.insert(sample.backends[0], unlisted.clone());
+        sample.ok(&Extension::SetAside(SetAsideChange::Dismiss { tables: vec![sample.table], unlisted }).at(2));
+        assert!(sample.state.resilience.lost.set_aside.unlisted.is_empty());
         list(&mut sample, 1, 5, Lineage::default());
         assert_eq!(pending(&sample), []);
         list(&mut sample, 1, 6, Lineage::default());
         list(&mut sample, 2, 5, Lineage::default().branch(3, 99));
         assert_eq!(pending(&sample), [(5, 6), (3, 5)]);
+
+        // A later rollback takes version 2 out of the table as well.
+        let earlier = TabletCopy { after_version: 1, ..list(&mut sample, 0, 5, Lineage::default()).remove(0) };
+        let aside = &sample.state.resilience.lost.set_aside;
+        assert!(aside.unresolved(&earlier).as_ref() == Some(&earlier) && aside.overlaps_resolved(&earlier));
     }
 }

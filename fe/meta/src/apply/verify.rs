@@ -114,8 +114,15 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
         drill_outcome::record(state, &job, &found);
     } else if let Some(result) = &job.result {
         let health = state.repository_health.entry(job.spec.repository).or_default();
+        let is_healed = health.damaged_snapshots > 0 && result.damaged_snapshots + result.damaged_objects == 0;
         (health.checked_ms, health.damaged_snapshots) = (at_ms, result.damaged_snapshots);
         health.verified_ms = job.completed_cycle().map(|_| at_ms).or(health.verified_ms);
+        if is_healed && state.rules >= crate::feature_version::CLAIMS {
+            let first = state.schedules.values_mut().filter(|one| one.spec.repository == job.spec.repository);
+            first.for_each(|schedule| schedule.verify_error = None);
+            let copies = state.resilience.schedule_copies.values_mut().filter(|one| one.target == job.repository_name);
+            copies.for_each(|copies| copies.verify_error = None);
+        }
     }
     if let Some((rotation, verify_error)) = progress_of(state, &job) {
         let problem = match (&job.result, &job.error) {

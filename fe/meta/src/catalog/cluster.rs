@@ -106,6 +106,6 @@ pub struct RepositoryLock {
     pub adopted: Option<(u64, bool)>,
     /// Why new snapshots get less than the policy asks for.
     pub shortfall: Option<String>,
-    /// Why a database's last backup got less. The id of global snapshots stands for those and for copies.
+    /// Why a database's last backup got less. The id of global snapshots also stands for other clusters' snapshots.
     pub unlocked: Map<DbId, String>,
 }

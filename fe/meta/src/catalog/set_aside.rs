@@ -64,7 +64,10 @@ impl TabletCopy {
     /// What this copy has beyond `others`, which are copies of the same tablet; `None` if nothing.
     pub fn beyond<'a>(&self, others: impl IntoIterator<Item = &'a TabletCopy>) -> Option<TabletCopy> {
         let shared = |other: &TabletCopy| self.lineage.shared_with(&other.lineage, other.version);
-        let after_version = others.into_iter().map(shared).fold(self.after_version, u64::max);
+        let mut spans = Vec::from_iter(others.into_iter().map(|other| (other.after_version, shared(other))));
+        spans.sort_unstable();
+        let extend = |reached: u64, (after, last)| if after <= reached { reached.max(last) } else { reached };
+        let after_version = spans.into_iter().fold(self.after_version, extend);
         (after_version < self.changed_version).then(|| TabletCopy { after_version, ..self.clone() })
     }
 }
@@ -77,6 +80,14 @@ impl SetAside {
     /// The part of `copy` that is neither loaded nor dismissed.
     pub fn unresolved(&self, copy: &TabletCopy) -> Option<TabletCopy> {
         copy.beyond(self.resolved.get(&copy.tablet).into_iter().flatten())
+    }
+
+    /// Whether some of an unresolved copy's later versions were loaded or dismissed before.
+    pub fn overlaps_resolved(&self, copy: &TabletCopy) -> bool {
+        self.resolved.get(&copy.tablet).into_iter().flatten().any(|other| {
+            copy.lineage.shared_with(&other.lineage, other.version.min(copy.version))
+                > other.after_version.max(copy.after_version)
+        })
     }
 
     /// The tables whose set-aside rows were all loaded or dismissed.

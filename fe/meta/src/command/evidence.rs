@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub enum EvidenceChange {
     /// Retention or a statement has found damage outside a job.
     Damage { repository: RepositoryId, found: Vec<UnrecordedDamage> },
+    /// Retention has read these packs again in full, and found them intact.
+    Intact { repository: RepositoryId, withdrawn: Vec<UnrecordedDamage> },
     /// A verification has read table data of these databases, and found their backups intact.
     ReadBack(Vec<DbId>),
 }

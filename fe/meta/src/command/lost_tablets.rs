@@ -22,17 +22,12 @@ pub enum LostChange {
 #[non_exhaustive]
 pub enum SetAsideChange {
     /// A backend's unresolved copies. The listing covers its returned replicas of the tablets in `moved`.
-    Listed {
-        backend: BackendId,
-        copies: Vec<TabletCopy>,
-        moved: BTreeSet<TabletId>,
-    },
+    Listed { backend: BackendId, copies: Vec<TabletCopy>, moved: BTreeSet<TabletId> },
     /// This open load reads the copies. Refused if another load has read them, or is reading them.
-    Load {
-        transaction: TransactionId,
-        copies: Vec<TabletCopy>,
-    },
+    Load { transaction: TransactionId, copies: Vec<TabletCopy> },
     Dismiss {
         tables: Vec<TableId>,
+        /// Returned replicas that could not be listed.
+        unlisted: BTreeSet<TabletId>,
     },
 }

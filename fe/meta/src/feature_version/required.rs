@@ -15,8 +15,8 @@ use crate::catalog::notification::EventKind;
 use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, REPOSITORY, VERIFY_EVERY};
 use crate::catalog::{database, partition_retention, rate};
 use crate::command::{
-    ArchiveStep, Command, DrainChange, Extension, GlobalRestore, LedgerChange, NewRestore, NotificationChange,
-    ScheduleChange, UndoChange,
+    ArchiveStep, Command, DrainChange, Extension, GlobalRestore, LedgerChange, LogChange, NewRestore,
+    NotificationChange, ScheduleChange, UndoChange,
 };
 use crate::definition::Definition;
 use crate::state::State;
@@ -111,6 +111,7 @@ pub(super) fn version(state: &State, command: &Command) -> u32 {
 fn extension_version(change: &Extension) -> u32 {
     match change {
         Extension::RecoverCluster { restore, .. } => global_version(restore).max(RESILIENCE),
+        Extension::Log(LogChange::Verified { .. } | LogChange::LockPolicy { .. } | LogChange::Locked { .. }) => CLAIMS,
         Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
         Extension::SetAside(_) => CLAIMS,
         Extension::Evidence(_) => CLAIMS,

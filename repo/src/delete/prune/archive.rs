@@ -99,7 +99,7 @@ impl Repository {
                 (true, false) if !is_damaged && holds.contains(id) => Base::Held,
                 _ if readers().next().is_some() && is_lingering => Base::Lingering,
                 _ if readers().next().is_some() => Base::Doubtful,
-                (true, false) if !is_damaged && is_lingering => Base::Held,
+                (true, false) if !is_damaged && is_lingering => Base::LastVerified,
                 (true, false) if !is_damaged => Base::Intact,
                 _ if is_written || is_open => Base::Doubtful,
                 (false, true) => Base::Absent,
@@ -244,7 +244,10 @@ impl Repository {
             }
         }
         let mut unmarked = self.loose_ends(segments);
-        unmarked.retain(|one| one.marked_end < Some(one.known_last));
+        // Without a cluster, an archive's newest segment is most likely still being written.
+        let growing = segments.by_schedule().filter(|_| self.prune_advice.is_none());
+        let growing = BTreeSet::from_iter(growing.filter_map(|series| Some(series.last()?.head.id)));
+        unmarked.retain(|one| one.marked_end < Some(one.known_last) && !growing.contains(&one.head.id));
         self.advance_ends(unmarked).await
     }
 

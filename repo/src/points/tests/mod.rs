@@ -111,6 +111,18 @@ fn confirming_the_awaited_snapshots_expires_as_much_as_trusting_all() {
     }
 }
 
+#[test]
+fn the_last_verified_snapshot_keeps_the_archive_like_a_held_one_but_never_shortens_it() {
+    let mut segments = Segments::default();
+    for job in 0..5 {
+        let next = segment(job, job * 100, segments.readable.last());
+        segments.readable.push(Segment { is_closed: job < 4, ..next });
+    }
+    let expired_with = |first, second| confirm(&segments, [first, second, Absent, Absent, Intact]).1.len();
+    assert_eq!([Held, Base::LastVerified].map(|second| expired_with(Absent, second)), [4, 4]);
+    assert_eq!(expired_with(Intact, Base::LastVerified), 1);
+}
+
 /// A timeline of one segment, which starts at the first of `times`.
 fn timeline(job: u64, schedule: &str, times: &[u64]) -> Surveyed {
     let mut segment = segment(job, times[0], None);

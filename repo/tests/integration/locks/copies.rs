@@ -213,3 +213,15 @@ async fn the_golden_marker_of_an_unconfirmed_copy_is_still_read() {
         .unwrap();
     assert_eq!(pair.listed_ok().await, [""; 0]);
 }
+
+#[tokio::test]
+async fn weaker_settings_do_not_become_the_policy_of_an_older_repository() {
+    let pair = Pair::new().await;
+    pair.copy(Compliance, Some("s0")).await;
+    pair.bucket.put(POLICY, from_bytes("This repository uses S3 Object Lock."), PutOptions::default()).await.unwrap();
+    for (mode, is_weaker) in [(Governance, true), (Compliance, false)] {
+        let warning = pair.locking(mode).under_lock_policy().await.unwrap().1;
+        let policy = pair.target.check_lock_policy(false).await.unwrap().policy;
+        assert_eq!((warning.is_some(), policy.is_none()), (is_weaker, is_weaker));
+    }
+}

@@ -1,8 +1,9 @@
 //! What continuous verification and drills count as verified, when snapshots share packs.
 
 use super::fixture::{Fixture, everything, id, run_job, store_of};
-use coffer_repo::verify::{Depth, Request, Scope, Selection, Stamp};
+use coffer_repo::verify::{Depth, Request, Scope, Selection, Stamp, Verified};
 use coffer_repo::{PackId, Repository, SnapshotHealth};
+use coffer_store::{PutOptions, from_bytes};
 use std::collections::BTreeSet;
 
 /// Runs a job over these positions at the time 100, and returns the packs that it reads.
@@ -66,4 +67,26 @@ async fn a_drill_counts_for_the_partitions_that_it_has_read() {
         assert_eq!((turn(&repository, 1, 1).await, health(&repository, "s2").await.verified_ms), ([].into(), expected));
     }
     assert_eq!((health(&repository, "s0").await.verified_ms, health(&repository, "s1").await.verified_ms), (3, 0));
+}
+
+#[tokio::test]
+async fn a_pass_does_not_verify_a_snapshot_whose_manifest_one_of_its_jobs_could_not_read() {
+    let fixture = Fixture::new(false).await;
+    let (part, bytes) = fixture.objects.iter().find(|(path, _)| path.contains("__ss_s1/__manifest")).unwrap();
+    for lacking in 0..3 {
+        let store = store_of(&fixture.objects).await;
+        let repository = fixture.open(store.clone()).await.unwrap();
+        for (job, (first, last)) in (0..).zip([(0, 0), (1, 1), (2, u64::MAX)]) {
+            if job == lacking {
+                store.delete(part, false).await.unwrap();
+            }
+            let verified = (job == 2).then_some(Verified { since_ms: 10, committed_ms: u64::MAX });
+            let request = Request { selection: Selection::Range { first, last }, ..everything() };
+            let inventory = repository.inventory_of_turn(&request, 0, verified).await.unwrap();
+            let stamp = Stamp { checked_ms: 10 + job, verified };
+            repository.conclude(&inventory, BTreeSet::new(), &repository, Some(stamp)).await.unwrap();
+            store.put(part, from_bytes(bytes.clone()), PutOptions::default()).await.unwrap();
+        }
+        assert_eq!((health(&repository, "s0").await.verified_ms, health(&repository, "s1").await.verified_ms), (10, 0));
+    }
 }

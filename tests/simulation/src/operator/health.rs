@@ -113,7 +113,13 @@ impl Verdict<'_> {
         }
         let age_ms = (now() + slack_ms).saturating_sub(backup.written_ms);
         let late = Vec::from_iter(self.active().filter(|schedule| age_ms > interval_and_grace_ms(schedule).1));
-        ensure!(!late.is_empty() || age_ms > UNSCHEDULED_MS, "false alarm: the backup is recent, but {row:?}");
+        // A longer interval does not excuse a run that was missed before it.
+        let was_altered = age_ms > MINUTE_MS
+            && self.active().any(|one| self.last_ms(&format!("SCHEDULE {} EVERY", one["Name"])) > backup.written_ms);
+        ensure!(
+            was_altered || !late.is_empty() || age_ms > UNSCHEDULED_MS,
+            "false alarm: the backup is recent, but {row:?}"
+        );
         let owes_nothing = |schedule: &&Row| {
             let altered_ms = self.last_ms(&format!("SCHEDULE {} EVERY", schedule["Name"]));
             altered_ms < backup.written_ms + MINUTE_MS && now() + slack_ms < deadline_ms(schedule, altered_ms)

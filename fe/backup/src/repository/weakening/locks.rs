@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::log;
 use crate::repository::folder;
 use coffer_fe_cluster::protection::object_lock;
-use coffer_fe_meta::catalog::backup_log::kind;
+use coffer_fe_meta::catalog::backup_log::{Entry, kind};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::command::{Extension, LogChange};
 use coffer_fe_meta::feature_version::CLAIMS;
@@ -46,8 +46,13 @@ pub(crate) async fn refresh(
     }
     let current = || context.repositories().with_lock(&context.repository(id)?, open.clone());
     let is_new = |check: &LockCheck| (check.adopted, check.shortfall.clone()) != known(context, id);
-    let is_thorough = is_thorough || known(context, id).1.is_some();
-    let check = current()?.check_lock_policy(is_thorough).boxed().await?;
+    let (mut first, has_shortfall) = (current()?, known(context, id).1.is_some());
+    if has_shortfall && !is_thorough && first.object_lock().is_none() {
+        // Spare every commit the search that has failed.
+        first = first.with_adopted_lock(None);
+    }
+    let is_thorough = is_thorough || has_shortfall;
+    let check = first.check_lock_policy(is_thorough).boxed().await?;
     if check.raises_policy || is_new(&check) {
         // Check again, or this could undo a concurrent ALTER REPOSITORY.
         let _location_lock = folder::lock(&record.location).await;
@@ -59,6 +64,12 @@ pub(crate) async fn refresh(
             tracing::warn!(repository = %record.name, %error, "cannot store the Object Lock policy");
         }
         if is_new(&check) {
+            let new = object_lock(&context.repository(id)?.properties)?.or(check.adopted);
+            if let Some(old) = known(context, id).0.filter(|old| !new.is_some_and(|new| new.covers(*old))) {
+                let mut entry = weakening(&record, Some(old), new);
+                "unknown".clone_into(&mut entry.user);
+                log::note(context, id, entry).await;
+            }
             let adopted = check.adopted.map(|lock| (lock.period_ms, lock.is_compliance()));
             propose(
                 context,
@@ -76,15 +87,28 @@ pub(crate) async fn record_write(
     repository: RepositoryId,
     db: DbId,
     open: &coffer_repo::Repository,
-) -> Result<Option<String>> {
+) -> Result<()> {
     let problem = open.lock_refusal().map(str::to_owned).or(known(context, repository).1);
     let was_unlocked = context
         .meta
         .view(|state| state.extensions().locks.get(&repository).is_some_and(|lock| lock.unlocked.contains_key(&db)));
     if was_unlocked != problem.is_some() {
-        propose(context, LogChange::Locked { repository, db, problem: problem.clone() }).await?;
+        propose(context, LogChange::Locked { repository, db, problem }).await?;
     }
-    Ok(problem)
+    Ok(())
+}
+
+/// Like [`record_write`] for a record of the archive, whose lock says nothing about the last snapshot's.
+pub(crate) async fn record_refusal(
+    context: &Context,
+    repository: RepositoryId,
+    db: DbId,
+    open: &coffer_repo::Repository,
+) -> Result<()> {
+    if open.lock_refusal().is_some() {
+        record_write(context, repository, db, open).await?;
+    }
+    Ok(())
 }
 
 /// Makes the properties that ALTER REPOSITORY has set the policy. `open` has them, and `old` the earlier ones. The caller
@@ -96,10 +120,7 @@ pub(crate) async fn replace(context: &Context, old: &Repository, open: &coffer_r
     let weakens = |old: Option<ObjectLock>| old.is_some_and(|old| !new.is_some_and(|new| new.covers(old)));
     // The state machine has logged a weakening of the properties.
     if (weakens(policy) || is_unknown) && !weakens(own) {
-        let text = |lock: Option<ObjectLock>, none: &str| lock.map_or(none.to_owned(), |lock| format!("({lock})"));
-        let mut entry = log::by_user(kind::POLICY, &old.name);
-        entry.detail = format!("object_lock policy from {} to {}", text(policy, "unknown"), text(new, "none"));
-        entry.weakens = true;
+        let entry = weakening(old, policy, new);
         log::note(context, old.id, entry).await;
     }
     if own.or(new).or(policy).is_some() || is_unknown || shortfall.is_some() {
@@ -113,6 +134,14 @@ pub(crate) async fn replace(context: &Context, old: &Repository, open: &coffer_r
         .await?;
     }
     Ok(())
+}
+
+fn weakening(record: &Repository, policy: Option<ObjectLock>, new: Option<ObjectLock>) -> Entry {
+    let text = |lock: Option<ObjectLock>, none: &str| lock.map_or(none.to_owned(), |lock| format!("({lock})"));
+    let mut entry = log::by_user(kind::POLICY, &record.name);
+    entry.detail = format!("object_lock policy from {} to {}", text(policy, "unknown"), text(new, "none"));
+    entry.weakens = true;
+    entry
 }
 
 async fn propose(context: &Context, change: LogChange) -> Result<()> {

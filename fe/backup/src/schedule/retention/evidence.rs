@@ -156,7 +156,10 @@ impl<'a> Evidence<'a> {
     /// The damage that the checks have found, and that the repository does not record.
     pub(super) fn damage(&self) -> Vec<UnrecordedDamage> {
         let entry = |found: Finding| {
-            let listed = self.listed.iter().filter(|one| found.snapshots.contains(&one.entry.label));
+            let listed = self
+                .listed
+                .iter()
+                .filter(|one| found.snapshots.is_empty() || found.snapshots.contains(&one.entry.label));
             UnrecordedDamage {
                 pack: self.open.layout().parse_pack(&found.object).map(|pack| pack.to_string()),
                 timestamp: listed.map(|one| one.entry.timestamp.clone()).max().unwrap_or_default(),

@@ -67,6 +67,8 @@ pub(crate) async fn run(context: &Context, id: &String, role: Role) -> Result<bo
 async fn pass(context: &Context, destination: Destination<'_>, report: &mut Report) -> Result<()> {
     let record = destination.repository()?;
     let registration = context.state_of(record.id).register_expiry(&destination.schedule.id);
+    let newest = destination.newest().into_iter().map(|(_, backup)| &backup.label).collect();
+    findings::recheck_packs(context, record, &newest).boxed().await?;
     let evidence = Evidence::list(context, destination).await?;
     let plans = evidence.plans(context, destination.newest()).await?;
     plans.iter().flat_map(|plan| &plan.problem).for_each(|problem| report.add(problem));

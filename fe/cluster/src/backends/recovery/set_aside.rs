@@ -61,8 +61,11 @@ pub(super) async fn record(
     let Some(parts) = call(&format!("backend {address}"), REQUEST_TIMEOUT, listing).await? else { return Ok(()) };
     let state = meta.view(State::clone);
     let (listed, awaited) = (Vec::from_iter(parts.iter().flat_map(|part| &part.copies)), unlisted(&state, backend));
+    let is_partial = parts.iter().any(|part| part.is_partial);
+    // A returned replica may be among the copies that cannot be read.
+    moved.retain(|_| !is_partial);
     moved.extend(listed.iter().map(|one| TabletId(one.tablet_id)).filter(|tablet| awaited.contains(tablet)));
-    if let Some(change) = change(&state, backend, &listed, parts.iter().any(|part| part.is_partial), moved) {
+    if let Some(change) = change(&state, backend, &listed, is_partial, moved) {
         meta.propose(Extension::SetAside(change).at(now_ms())).await?;
     }
     Ok(())
@@ -174,7 +177,7 @@ async fn inspect(state: &State, backends: &Backends, copy: &TabletCopy) -> Resul
         state.extensions().lost.replaced.get(&copy.tablet).is_some_and(|one| one.restored_version.is_none());
     Ok(Group {
         schema,
-        is_whole: found.is_whole || has_unknown_start,
+        is_whole: found.is_whole || has_unknown_start || state.extensions().lost.set_aside.overlaps_resolved(copy),
         has_deletes: found.has_deletes,
         copies: vec![copy.clone()],
     })

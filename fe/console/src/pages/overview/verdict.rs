@@ -145,10 +145,10 @@ fn answer(databases: &[Database<'_>], findings: &[Finding]) -> (Tone, String) {
     let total = format::count(bad + doubtful + good, "database");
     if bad > 0 {
         (Tone::Bad, format!("No. At risk: {bad} of {total}."))
-    } else if findings.iter().any(|finding| finding.tone == Tone::Bad) {
-        (Tone::Bad, "No. Something is stalled or failing.".to_owned())
     } else if doubtful > 0 {
         (Tone::Warning, format!("Check {doubtful} of {total}."))
+    } else if findings.iter().any(|finding| finding.tone == Tone::Bad) {
+        (Tone::Bad, "No. Something is stalled or failing.".to_owned())
     } else if !findings.is_empty() {
         (Tone::Warning, "Something needs attention.".to_owned())
     } else if good == 0 {
