@@ -1,11 +1,12 @@
-//! The markers that say where segments end.
+//! The markers that say which segments a repository has had, and where they end.
 //!
 //! A *cut marker* says that a copy may not have brought the end of a segment. An *end marker* names a record that the
 //! repository has had. With both, and an end at 7, a missing record 8 is a gap in the archive, but a missing record 7 is damage.
+//! A *promise marker* names a segment that an explicit `continuous_retention` covers, so that the loss of its folder is damage.
 
 use crate::format::info::to_json;
 use crate::format::layout::PackPrefix;
-use crate::format::record::{Link, SegmentHead};
+use crate::format::record::{Link, Record, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::shelf::Source;
 use coffer_stdx::{ErrorKind, Result};
@@ -19,6 +20,8 @@ pub(crate) struct Markers {
     pub(crate) cuts: BTreeSet<PackPrefix>,
     /// Segments with a record's number. A crash can leave several for one segment.
     pub(crate) ends: BTreeSet<(PackPrefix, u64)>,
+    /// `None` if they were not listed.
+    pub(crate) promised: Option<BTreeSet<PackPrefix>>,
 }
 
 impl Markers {
@@ -27,7 +30,7 @@ impl Markers {
     }
 }
 
-/// The content of an end marker. It is read only if the segment has no readable record.
+/// The content of an end marker or a promise marker. It is read only if the segment has no readable record.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Described {
     pub(super) segment: SegmentHead,
@@ -35,6 +38,7 @@ pub(super) struct Described {
 }
 
 impl Repository {
+    /// Lists the cut markers and end markers.
     pub(crate) async fn segment_markers(&self) -> Result<Markers> {
         let mut found = Markers::default();
         for marker in self.list_small(&self.layout.cuts()).await? {
@@ -44,9 +48,40 @@ impl Repository {
         Ok(found)
     }
 
+    pub(super) async fn promise_markers(&self) -> Result<BTreeSet<PackPrefix>> {
+        let markers = self.list_small(&self.layout.promised()).await?;
+        Ok(markers.iter().filter_map(|marker| marker.path.rsplit('/').next()?.parse().ok()).collect())
+    }
+
+    /// The path of each end marker and promise marker, with its segment.
+    pub(crate) fn marker_paths(
+        &self,
+        markers: &Markers,
+        of: impl Fn(&PackPrefix) -> bool,
+    ) -> Vec<(PackPrefix, String)> {
+        let ends = markers
+            .ends
+            .iter()
+            .filter(|(id, _)| of(id))
+            .map(|(id, number)| (*id, self.layout.end_marker(*id, *number)));
+        ends.chain(
+            markers.promised.iter().flatten().filter(|id| of(id)).map(|id| (*id, self.layout.promise_marker(*id))),
+        )
+        .collect()
+    }
+
+    /// Call this after the record is written. If a crash comes between the two, the next prune writes the marker.
+    pub(crate) async fn mark_if_promised(&self, record: &Record) -> Result<()> {
+        if record.number > 0 || !record.segment.is_promised {
+            return Ok(());
+        }
+        let content = Described { segment: record.segment.clone(), previous: record.previous };
+        self.put_small(&self.layout.promise_marker(record.segment.id), to_json(&content)?).await
+    }
+
     /// `None` if the marker is gone or damaged.
-    pub(super) async fn read_end_marker(&self, id: PackPrefix, number: u64) -> Result<Option<Described>> {
-        match self.read_small(&self.layout.end_marker(id, number), MAX_MARKER_BYTES).await {
+    pub(super) async fn read_marker(&self, id: PackPrefix, path: String) -> Result<Option<Described>> {
+        match self.read_small(&path, MAX_MARKER_BYTES).await {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt | ErrorKind::Limit) => {
                 Ok(None)
             }
@@ -71,30 +106,39 @@ impl Repository {
     }
 
     /// Records that a segment has had the record `number`, so that its loss is damage even if no later segment names it.
-    /// Idempotent. Does nothing if the segment has expired.
     pub(super) async fn mark_end(&self, id: PackPrefix, number: u64) -> Result<()> {
+        self.describe_at(id, self.layout.end_marker(id, number)).await
+    }
+
+    /// Writes a marker that describes the segment. Idempotent. Does nothing if the segment has expired.
+    pub(super) async fn describe_at(&self, id: PackPrefix, path: String) -> Result<()> {
         let Some(found) = self.read_head(id, Source::Known).await? else { return self.check_there().await };
-        let path = self.layout.end_marker(id, number);
-        self.put_end_marker(&Described { segment: found.head, previous: found.previous }, number).await?;
+        self.put_small(&path, to_json(&Described { segment: found.head, previous: found.previous })?).await?;
         // A prune marks the segment as expired and then lists the markers, so one of the two deletes this marker.
-        if self.was_pruned(id, None).await? { self.delete(path, false).await } else { Ok(()) }
+        if self.is_gone(id, Vec::new()).await? { self.delete(path, false).await } else { Ok(()) }
     }
 
     /// Whether a prune has deleted the segment, or has begun to. `marked_end` is the end marker that it had when it was
-    /// listed. A prune deletes that first, so a folder that has gone without it was lost.
+    /// listed. A prune deletes the markers first, so a folder that has gone without them was lost.
     pub(crate) async fn was_pruned(&self, id: PackPrefix, marked_end: Option<u64>) -> Result<bool> {
-        let is_pruned = self.is_expired(id).await?
-            || self.entries_in(&self.layout.segment(id), false).await?.is_empty()
-                && match marked_end {
-                    Some(number) => !self.exists(&self.layout.end_marker(id, number)).await?,
-                    None => true,
-                };
-        self.check_there().await.map(|()| is_pruned)
+        let end = marked_end.map(|number| self.layout.end_marker(id, number));
+        self.is_gone(id, end.into_iter().chain([self.layout.promise_marker(id)]).collect()).await
     }
 
-    pub(crate) async fn delete_end_markers(&self, ids: &[PackPrefix]) -> Result<()> {
-        let ends = self.segment_markers().await?.ends.into_iter().filter(|(id, _)| ids.contains(id));
-        let paths = ends.map(|(id, number)| self.layout.end_marker(id, number)).collect();
+    /// Whether the segment has expired, or both its folder and all of `markers` are absent.
+    pub(crate) async fn is_gone(&self, id: PackPrefix, markers: Vec<String>) -> Result<bool> {
+        let is_expired = self.is_expired(id).await?;
+        let mut is_absent = !is_expired && self.entries_in(&self.layout.segment(id), false).await?.is_empty();
+        for marker in &markers {
+            is_absent = is_absent && !self.exists(marker).await?;
+        }
+        self.check_there().await.map(|()| is_expired || is_absent)
+    }
+
+    /// Deletes the end markers and promise markers of these segments.
+    pub(crate) async fn delete_markers(&self, ids: &[PackPrefix]) -> Result<()> {
+        let markers = Markers { promised: Some(self.promise_markers().await?), ..self.segment_markers().await? };
+        let paths = self.marker_paths(&markers, |id| ids.contains(id)).into_iter().map(|(_, path)| path).collect();
         self.delete_all(paths).await
     }
 }

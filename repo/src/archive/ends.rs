@@ -10,16 +10,13 @@ use crate::repository::objects::concurrently;
 use crate::repository::shelf::Source;
 use coffer_stdx::Result;
 use futures::FutureExt;
-use std::collections::BTreeSet;
 
-/// A segment that is absent although its age does not explain that.
+/// An absent segment without a marker, whose age does not explain that. It may have gone with a snapshot, or never have
+/// been copied here.
 pub(crate) struct Hole<'a> {
     pub(crate) id: PackPrefix,
     pub(crate) before: &'a SegmentHead,
     pub(crate) after: &'a SegmentHead,
-    /// Whether it was promised, and no marker says that the timeline or its copy ended before it. Otherwise it may have
-    /// gone with a snapshot, or never have been copied here.
-    pub(crate) is_lost: bool,
 }
 
 impl Repository {
@@ -35,12 +32,7 @@ impl Repository {
                 let Some(link) = after.previous.filter(|link| is_kept && !ids.contains(&link.segment)) else {
                     continue;
                 };
-                let has_ended = before.is_closed
-                    || before.marked_end.is_some()
-                    || segments.markers.cuts.contains(&before.head.id)
-                    || self.is_open(before);
-                let is_lost = !has_ended && series[at - 1..].iter().all(|one| one.head.is_promised);
-                found.push(Hole { id: link.segment, before: &before.head, after: &after.head, is_lost });
+                found.push(Hole { id: link.segment, before: &before.head, after: &after.head });
             }
         }
         found
@@ -48,13 +40,8 @@ impl Repository {
 
     /// The segments that are cut, and those that no later one continues and this cluster is not writing.
     pub(crate) fn loose_ends(&self, segments: &Segments) -> Vec<Segment> {
-        // A marker would turn the loss of the next segment into a gap.
-        let holes = self.holes(segments);
-        let before_loss = BTreeSet::from_iter(holes.iter().filter(|hole| hole.is_lost).map(|hole| hole.before.id));
-        let is_loose = |one: &&Segment| {
-            segments.markers.cuts.contains(&one.head.id)
-                || !one.is_closed && !self.is_open(one) && !before_loss.contains(&one.head.id)
-        };
+        let is_loose =
+            |one: &&Segment| segments.markers.cuts.contains(&one.head.id) || !one.is_closed && !self.is_open(one);
         segments.readable.iter().filter(is_loose).cloned().collect()
     }
 
@@ -77,6 +64,18 @@ impl Repository {
             .boxed()
         };
         concurrently(segments, advance).await.map(drop)
+    }
+
+    /// Writes the promise markers that are missing. A prune goes on without them, because the storage may be full.
+    pub(crate) async fn add_promise_markers(&self, segments: &Segments) {
+        let promised = segments.readable.iter().filter(|one| one.head.is_promised).map(|one| one.head.id);
+        let unmarked =
+            promised.filter(|id| segments.markers.promised.as_ref().is_some_and(|all| !all.contains(id))).collect();
+        if let Err(error) =
+            concurrently(unmarked, |id| self.describe_at(id, self.layout.promise_marker(id)).boxed()).await
+        {
+            tracing::warn!(%error, "cannot record which segments are promised");
+        }
     }
 
     pub(crate) async fn advance_all_ends(&self) -> Result<()> {

@@ -155,7 +155,7 @@ impl Repository {
         self.summary_cache.iter().for_each(|cache| cache.retain_segments(&ids.iter().copied().collect()));
         let mut found = self.read_heads(ids.clone(), source).await?;
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
-        let markers = if has(self.layout.cuts()) { self.segment_markers().await? } else { Markers::default() };
+        let markers = self.markers_beside(&found, has(self.layout.cuts())).await?;
         self.add_lost(&mut found, &markers).await?;
         self.unlink_cut(&mut found, &markers).await?;
         for link in found.values().filter_map(|segment| segment.previous).collect::<Vec<_>>() {
@@ -198,21 +198,48 @@ impl Repository {
         Ok(found)
     }
 
-    /// Adds the segments of which only an end marker is left, unless they are old enough to have expired. Release 0.3.0
+    async fn markers_beside(&self, found: &BTreeMap<PackPrefix, Segment>, has_cuts: bool) -> Result<Markers> {
+        if !has_cuts && found.values().all(|one| !one.head.is_promised) {
+            return Ok(Markers::default());
+        }
+        let promised = self.promise_markers().await?;
+        // A copy may have begun to bring a segment since the folders were listed. It writes the cut marker first.
+        let may_have_cuts = has_cuts || promised.iter().any(|id| !found.contains_key(id));
+        let others = if may_have_cuts { self.segment_markers().await? } else { Markers::default() };
+        Ok(Markers { promised: Some(promised), ..others })
+    }
+
+    /// Adds the segments of which only a marker is left, unless they are old enough to have expired. Release 0.3.0
     /// prunes a segment without its marker.
     async fn add_lost(&self, segments: &mut BTreeMap<PackPrefix, Segment>, markers: &Markers) -> Result<()> {
-        let absent = Vec::from_iter(markers.ends.iter().copied().filter(|(id, _)| !segments.contains_key(id)));
+        let absent = self.marker_paths(markers, |id| !segments.contains_key(id));
         if absent.is_empty() {
             return Ok(());
         }
-        let described = concurrently(absent, |(id, number)| self.read_end_marker(id, number).boxed()).await?;
-        let lost = Vec::from_iter(described.into_iter().flatten().map(|one| Segment::new(one.segment, one.previous)));
-        let mut all = Segments { readable: segments.values().chain(&lost).cloned().collect(), ..Segments::default() };
+        let described = concurrently(absent, |(id, path)| self.read_marker(id, path).boxed()).await?;
+        let mut all = segments.clone();
+        all.extend(
+            described.into_iter().flatten().map(|one| (one.segment.id, Segment::new(one.segment, one.previous))),
+        );
+        let mut all = Segments { readable: all.into_values().collect(), ..Segments::default() };
         all.readable.sort_by_key(|segment| (segment.head.job, segment.head.start_ms));
-        for series in all.by_schedule() {
-            let is_kept = Segment::are_within_retention(&series).into_iter().skip(1).chain([true]);
-            for (one, _) in series.into_iter().zip(is_kept).filter(|(_, is_kept)| *is_kept) {
-                segments.entry(one.head.id).or_insert_with(|| one.clone());
+        for series in Vec::from_iter(all.by_schedule()) {
+            let is_within = Segment::are_within_retention(&series);
+            for at in (0..series.len()).rev() {
+                let (id, next) = (series[at].head.id, series.get(at + 1));
+                if segments.contains_key(&id) {
+                    continue;
+                }
+                let is_needed = match next.filter(|_| !is_within[at + 1]) {
+                    None => true,
+                    // An older one still leads from its snapshot to a segment whose own snapshot has expired.
+                    Some(next) => {
+                        segments.contains_key(&next.head.id)
+                            && next.previous.is_some_and(|link| link.segment == id)
+                            && !self.has_info(&next.head.snapshot).await?
+                    }
+                };
+                segments.extend(is_needed.then(|| (id, series[at].clone())));
             }
         }
         Ok(())

@@ -33,6 +33,7 @@ impl Repository {
             cache.record_head((stored.segment.clone(), stored.previous), Source::Known);
         }
         self.lock_record(&path, packs(&stored)?).await?;
+        self.mark_if_promised(&stored).await?;
         Ok((stored, link))
     }
 

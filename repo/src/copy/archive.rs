@@ -159,18 +159,11 @@ impl Archives<'_> {
         }
         // Only a segment's first arrival can open a gap. Records that are missing at a later time were lost.
         let is_new = copy.reached.is_none() && target.list_small(&target.layout.segment(wanted.id)).await?.is_empty();
-        if let Some(link) = wanted.previous.filter(|_| is_new) {
-            if !target.exists(&target.layout.record(link.segment, 0)).await? {
-                // Whole segments are skipped, which must not look like their loss.
-                let (stored, head) =
-                    (target.cached_segments().await?, source.read_record(wanted.id, 0).await?.0.segment);
-                let earlier = stored.series_of(&head).filter(|one| one.head.job <= head.job).last();
-                if let Some(last) = earlier.filter(|one| one.marked_end.is_none() && one.head.id != link.segment) {
-                    target.mark_ended(&last.head, last.known_last).await?;
-                }
-            } else if !target.exists(&target.layout.record(link.segment, link.number)).await? {
-                target.mark_cut(link.segment).await?;
-            }
+        if let Some(link) = wanted.previous.filter(|_| is_new)
+            && target.exists(&target.layout.record(link.segment, 0)).await?
+            && !target.exists(&target.layout.record(link.segment, link.number)).await?
+        {
+            target.mark_cut(link.segment).await?;
         }
         if is_new && wanted.is_closed {
             target.mark_cut(wanted.id).await?;

@@ -144,6 +144,7 @@ impl<'a> SegmentCopy<'a> {
             if read.link.number >= self.intact_before || packs.iter().any(|pack| sizes.contains_key(pack)) {
                 done.records += u64::from(self.write(&read).await?);
                 self.target.lock_record(&self.target.layout.record(self.id, read.link.number), packs).await?;
+                self.target.mark_if_promised(&read.record).await?;
             }
             self.reached = Some(read.link);
         }

@@ -19,6 +19,7 @@
 //!   archive/<prefix>/                              the changes after one backup; see `archive`
 //!   __coffer_repository_.log/<day>/<ms>.<ms>.<b3>  a batch of the log
 //!   __coffer_repository_.index/<b3>                a batch of the index
+//!   __coffer_repository_.promised/<prefix>         says that the archive has had that segment
 //! ```
 //!
 //! `<prefix>` is a random number per backup job. All of a job's packs, including any that a failed backend never
@@ -332,6 +333,7 @@ impl Layout {
             self.archive(),
             self.log(),
             self.index(),
+            self.promised(),
         ];
         fixed.iter().any(|folder| folder == path)
     }
@@ -404,6 +406,15 @@ impl Layout {
     /// Earlier releases search any other unknown folder for snapshots, and stop pruning if it is too large.
     pub(crate) fn log(&self) -> String {
         format!("{}/{ROOT_PREFIX}.log", self.root)
+    }
+
+    /// Named like [`Layout::log`], for the same reason.
+    pub(crate) fn promised(&self) -> String {
+        format!("{}/{ROOT_PREFIX}.promised", self.root)
+    }
+
+    pub(crate) fn promise_marker(&self, segment: PackPrefix) -> String {
+        format!("{}/{segment}", self.promised())
     }
 
     /// Named like [`Layout::log`], for the same reason.

@@ -95,47 +95,28 @@ impl Repository {
         if may_write {
             self.advance_ends(self.loose_ends(&segments)).await?;
         }
-        findings.extend(self.report_holes(&segments, doubtful, report).await?);
+        report.warnings.extend(self.warning_of_holes(&segments).await?);
         report.damaged_objects += findings.len() as u64;
         report.findings.extend(findings);
         report.findings.truncate(MAX_FINDINGS);
         Ok((was_refused, damaged))
     }
 
-    /// Returns a finding for each `doubtful` segment that is lost from the middle of an archive, and warns of other holes.
-    async fn report_holes(
-        &self,
-        segments: &Segments,
-        doubtful: &BTreeSet<PackPrefix>,
-        report: &mut Report,
-    ) -> Result<Vec<Finding>> {
-        let (mut findings, mut gaps) = (Vec::new(), Vec::new());
-        for Hole { id, before, after, is_lost } in self.holes(segments) {
-            let (object, what) = (
-                self.layout.segment(id),
-                format!("the changes to database '{}' before snapshot {}", after.database, after.snapshot),
-            );
+    async fn warning_of_holes(&self, segments: &Segments) -> Result<Option<String>> {
+        let mut gaps = Vec::new();
+        for hole in self.holes(segments) {
             // A prune deletes several segments at once.
-            if self.was_pruned(before.id, None).await? {
-                continue;
-            }
-            if is_lost {
-                report.damaged_snapshots += 1;
-                let problem = format!(
-                    "the folder with {what} is missing; put it back, or use COPY REPOSITORY from a second copy"
-                );
-                findings.extend(doubtful.contains(&id).then(|| Finding { object, problem, ..Finding::default() }));
-            } else {
-                gaps.push(format!("'{object}' with {what}"));
+            if !self.was_pruned(hole.before.id, None).await? {
+                gaps.push(hole);
             }
         }
-        report.warnings.extend(gaps.first().map(|first| {
+        Ok(gaps.first().map(|Hole { id, after, .. }| {
             format!(
-                "The archive has {} gap(s) where a whole folder is absent, such as {first}; see SHOW ARCHIVE",
-                gaps.len()
+                "The archive has {} gap(s) where a whole folder is absent, such as '{}' with the changes to database '{}' \
+                 before snapshot {}; see SHOW ARCHIVE",
+                gaps.len(), self.layout.segment(*id), after.database, after.snapshot
             )
-        }));
-        Ok(findings)
+        }))
     }
 
     async fn examine_segment(

@@ -346,8 +346,8 @@ impl Repository {
         let is_single = matches!(scope, Scope::Label { .. });
         let snapshots: BTreeSet<&SnapshotId> = heads.iter().map(|head| &head.id).collect();
         let reachable = segments.reachable(|segment| snapshots.contains(&segment.head.snapshot));
-        let mut doubtful = if is_single { BTreeSet::new() } else { segments.unreadable.clone() };
-        doubtful.extend(self.holes(segments).iter().filter(|hole| hole.is_lost && !is_single).map(|hole| hole.id));
+        let mut doubtful = segments.unreadable.clone();
+        doubtful.retain(|id| !is_single || heads.iter().any(|head| head.segment == Some(*id)));
         for segment in &segments.readable {
             let id = segment.head.id;
             if !reachable.contains(&id) || is_single && !snapshots.contains(&segment.head.snapshot) {

@@ -38,6 +38,8 @@ pub(super) struct SnapshotHead {
     /// The number of its scheduled run, or 0.
     sequence: u64,
     pub(super) parts: Vec<String>,
+    /// The name that a segment of the archive after this snapshot has.
+    pub(super) segment: Option<PackPrefix>,
     /// Pack prefixes of the jobs whose packs the snapshot uses, if `__info_` records them.
     jobs: Option<BTreeSet<PackPrefix>>,
     /// The snapshot's `__meta_` object and the dummy manifest part of `protect::guard`.
@@ -82,6 +84,7 @@ impl SnapshotHead {
         self.sequence = origin.schedule.map_or(0, |tag| tag.sequence);
         self.others.push(checksum_in(&info.meta.name, "the meta of a snapshot")?);
         self.parts = info.manifests.into_iter().map(|part| part.name).collect();
+        self.segment = info.pack_prefix.parse().ok();
         if let Some(shared) = info.shared_prefixes {
             self.jobs = Some(shared.iter().chain([&info.pack_prefix]).map(|job| job.parse()).collect::<Result<_>>()?);
         }
@@ -123,6 +126,7 @@ impl Repository {
                 database: String::new(),
                 sequence: 0,
                 parts: Vec::new(),
+                segment: None,
                 jobs: None,
                 others: guards.map(|(guard, _)| guard.clone()).collect(),
                 damage: Vec::new(),

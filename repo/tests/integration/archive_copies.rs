@@ -6,6 +6,7 @@ use crate::verify::copies::copy;
 use crate::verify::fixture::everything;
 use coffer_repo::archive::{Ending, Link, Record};
 use coffer_repo::copy::{Copier, LocalMover};
+use coffer_repo::verify::Scope;
 use coffer_repo::{Credential, Remover, Repository, SnapshotId};
 use coffer_stdx::{Error, Result};
 use coffer_store::faulty::Faulty;
@@ -345,24 +346,52 @@ async fn the_golden_end_marker_describes_a_lost_segment() {
     assert_damaged(&repository, &first).await;
 }
 
-#[tokio::test]
-async fn a_promised_segment_that_is_gone_from_the_middle_is_damage_but_only_a_gap_in_a_later_copy() {
-    let dir = tempfile::tempdir().unwrap();
-    let (repository, mut last) = write(dir.path()).await;
-    let middle = records(dir.path())[0].ancestors().nth(3).unwrap().join("2".repeat(16));
-    // The clock jumps before the last one.
+/// A timeline of five promised segments, and a copy that was brought up to date after each. The clock jumps before the last.
+async fn promised_archives(dirs: [&Path; 2]) -> [Repository; 2] {
+    let ((source, _), (target, _), mut last) = (write(dirs[0]).await, write(dirs[1]).await, None);
     for (id, after_ms) in [("1", 100), ("2", 200), ("3", 300), ("4", 400), ("5", 1 << 40)] {
         let mut next = head(&id.repeat(16), sample::id(), START + after_ms);
         next.is_promised = true;
-        last = repository.append_record(Record::after(Some(last), next)).await.unwrap().1;
+        last = Some(source.append_record(Record::after(last, next)).await.unwrap().1);
+        assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
     }
-    std::fs::remove_dir_all(&middle).unwrap();
+    [source, target]
+}
+
+#[tokio::test]
+async fn the_loss_of_any_promised_segment_is_damage_until_a_copy_brings_it_back() {
+    for (side, id) in [0, 1].into_iter().flat_map(|side| ["1", "2", "5"].map(|id| (side, id))) {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let both = promised_archives([dirs[0].path(), dirs[1].path()]).await;
+        let lost = records(dirs[side].path())[0].ancestors().nth(3).unwrap().join(id.repeat(16));
+        std::fs::remove_dir_all(&lost).unwrap();
+        both[side].prune(&Remover::default(), false).await.unwrap();
+        both[side].verify_and_record(&everything(), &()).await.unwrap();
+        assert_damaged(&both[side], &lost.join("records/0000000000")).await;
+        assert_eq!(copy(&both[1 - side], &both[side], None).await.unwrap().error(), None);
+        assert_eq!(both[side].verify(&everything(), &()).await.unwrap().findings, []);
+    }
+}
+
+#[tokio::test]
+async fn a_prune_writes_the_promise_markers_that_a_crash_has_left_out() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [repository, _] = promised_archives([dirs[0].path(), dirs[1].path()]).await;
+    let archive = records(dirs[0].path())[0].ancestors().nth(3).unwrap().to_owned();
+    std::fs::remove_dir_all(archive.with_file_name("__coffer_repository_.promised")).unwrap();
     repository.prune(&Remover::default(), false).await.unwrap();
-    repository.verify_and_record(&everything(), &()).await.unwrap();
-    assert_damaged(&repository, &middle).await;
-    let (target, _) = limited(&Credential::None).await;
-    assert_eq!(copy(&repository, &target, None).await.unwrap().error(), None);
-    assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, []);
+    std::fs::remove_dir_all(archive.join("1".repeat(16))).unwrap();
+    assert_damaged(&repository, &archive.join("1".repeat(16)).join("records/0000000000")).await;
+}
+
+#[tokio::test]
+async fn the_verification_of_one_snapshot_finds_that_its_segment_has_no_readable_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let ((repository, _), all) = (write(dir.path()).await, records(dir.path()));
+    all.iter().for_each(|record| std::fs::write(record, "rot").unwrap());
+    let mut request = everything();
+    request.scope = Scope::Label { label: sample::id().label().to_owned(), timestamp: None };
+    assert_eq!(repository.verify(&request, &()).await.unwrap().damaged_objects, 1);
 }
 
 #[tokio::test]

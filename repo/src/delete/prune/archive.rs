@@ -195,7 +195,7 @@ impl Repository {
     pub(super) async fn delete_segments(&self, segments: Vec<ListedSegment>, has_renames: bool) -> Result<()> {
         let (layout, ids) = (&self.layout, Vec::from_iter(segments.iter().map(|segment| segment.id)));
         concurrently(ids.clone(), |id| self.mark_expired(id).boxed()).await?;
-        self.delete_end_markers(&ids).await?;
+        self.delete_markers(&ids).await?;
         let delete_folders = |folder: fn(&Layout, PackPrefix) -> String| {
             concurrently(ids.clone(), move |id| self.delete(folder(layout, id), true).boxed())
         };
@@ -221,16 +221,16 @@ impl Repository {
         self.delete_all(last).await
     }
 
-    /// Deletes the markers of segments that never arrived or have expired, and writes the end markers that are missing.
+    /// Deletes the markers of segments that never arrived or have expired, and writes the markers that are missing.
     /// `segments` are those that stay. `clock` caches the store's time.
     pub(super) async fn prune_markers(&self, segments: &Segments, clock: &mut Option<u64>) -> Result<()> {
         let (ids, markers) = (segments.ids(), &segments.markers);
-        let absent = Vec::from_iter(markers.ends.iter().copied().filter(|(id, _)| !ids.contains(id)));
-        for (id, number) in absent {
-            if self.was_pruned(id, None).await? {
-                self.delete(self.layout.end_marker(id, number), false).await?;
+        for (id, path) in self.marker_paths(markers, |id| !ids.contains(id)) {
+            if self.is_gone(id, Vec::new()).await? {
+                self.delete(path, false).await?;
             }
         }
+        self.add_promise_markers(segments).await;
         if !markers.cuts.is_subset(&ids) {
             let now_ms = self.store_time(clock).await?;
             for marker in self.list_small(&self.layout.cuts()).await? {

@@ -61,8 +61,8 @@ impl Operator<'_> {
     fn check_daily_snapshots(&self, repository: &str, start_ms: u64, days: u64) -> Result<()> {
         for database in self.databases() {
             let model = self.model();
-            let own =
-                model.intact_since(repository, now()).filter(|one| model.database_of(&one.label) == Some(database));
+            let whole = model.snapshots.iter().filter(|one| one.repository == repository && one.is_whole());
+            let own = whole.filter(|one| model.database_of(&one.label) == Some(database));
             let (stored, today) = (BTreeSet::from_iter(own.map(|one| one.dated_ms / DAY_MS)), now() / DAY_MS);
             let missing = ((start_ms / DAY_MS).max(today + 1 - days)..=today).find(|day| !stored.contains(day));
             ensure!(
