@@ -113,8 +113,8 @@ fn backend(row: &Row, shown: &ClusterStatus) -> Vec<Finding> {
     }
     let mut findings = vec![Finding::ok("nodes", &about, format!("alive, {} replicas", row.get("TabletNum")))];
     if shown.with_offline_disk.contains(row.get("BackendId")) {
-        let advice = "repair or replace the disk, or remove it from data_dirs; its replicas are rebuilt from other \
-                      backends";
+        let advice = "repair or replace the disk, or remove it from data_dirs; its tablets are rebuilt if another \
+                      backend has a replica";
         findings.push(Finding::problem("disks", &about, row.get("ErrMsg"), advice));
     }
     let used = row.get("MaxDiskUsedPct").trim_end_matches([' ', '%']).parse::<f64>().unwrap_or(0.0);
@@ -217,7 +217,7 @@ fn tables(shown: &ClusterStatus, alive: usize) -> Vec<Finding> {
             "replicas",
             &table.name,
             found,
-            "they catch up automatically; check again later",
+            "they catch up if another replica has it; check again later",
         ));
     }
     findings.extend(shown.health.iter().flat_map(health));

@@ -74,14 +74,14 @@ async fn advice(context: &Context, job: &RestoreJob, damage: &Error) -> Result<S
     let mut findings = Findings::default();
     findings.add_replay(&listing.state, repository.id, database);
     listing.record(context, findings).await?;
-    let lead = "The next recovery point without known damage is";
+    let lead = "A second copy may still have this state. The next recovery point without known damage is";
     Ok(match next {
-        None => "This repository has no other intact recovery point of the whole database".to_owned(),
+        None => "This repository has no other intact recovery point of the whole database; use a second copy if there is one".to_owned(),
         Some(point) if point.is_range() => format!(
-            "{lead} {} UTC, in the archive after snapshot {}; use RESTORE DATABASE with AS OF",
+            "{lead} {}, in the archive after snapshot {}; use RESTORE DATABASE with AS OF",
             exact_time(point.end_ms.min(wanted_ms)),
             point.snapshot.label()
         ),
-        Some(point) => format!("{lead} snapshot {} of {} UTC", point.snapshot.label(), exact_time(point.start_ms)),
+        Some(point) => format!("{lead} snapshot {} of {}", point.snapshot.label(), exact_time(point.start_ms)),
     })
 }
