@@ -226,8 +226,10 @@ pub(crate) async fn run(args: &ReportArgs) -> Result<ExitCode> {
     ] {
         list.sort();
         if list.len() > MAX_LISTED {
-            report.gaps.push(format!("only the first {MAX_LISTED} of {} {what} are listed", list.len()));
+            let note = format!("only the first {MAX_LISTED} of {} {what} are listed", list.len());
             list.truncate(MAX_LISTED);
+            // A standby restores thousands of times a day, and all are counted in the table.
+            if what == "restores" { list } else { &mut report.gaps }.push(note);
         }
     }
     screen::line(&match args.output {

@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const MAX_POLICY_BYTES: u64 = 4 << 10;
-/// A copy dates its locks before it writes the info, so a measured period may be short by this much, or by 1%.
+/// A copy dates its locks before it writes the info, so a measured period may be short by this much, or by 1%
+/// up to the maximum.
 const LOCKING_MS: u64 = 60_000;
+const MAX_LOCKING_MS: u64 = 600_000;
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -64,10 +66,15 @@ impl ObjectLock {
         self.period_ms >= other.period_ms && (self.is_compliance() || !other.is_compliance())
     }
 
+    /// Like [`ObjectLock::confirmed_by`], for a lock that is known exactly. A tolerance would add up with each edit.
+    fn limited_to(self, known: ObjectLock) -> ObjectLock {
+        ObjectLock::new(self.period_ms.min(known.period_ms), self.is_compliance() && known.is_compliance())
+    }
+
     /// The part of this policy that an `existing` lock confirms.
     fn confirmed_by(self, existing: ObjectLock) -> ObjectLock {
-        let is_long_enough =
-            self.period_ms.saturating_sub(existing.period_ms) <= LOCKING_MS.max(existing.period_ms / 100);
+        let is_long_enough = self.period_ms.saturating_sub(existing.period_ms)
+            <= (existing.period_ms / 100).clamp(LOCKING_MS, MAX_LOCKING_MS);
         let period_ms = if is_long_enough { self.period_ms } else { (existing.period_ms / 1_000).max(1) * 1_000 };
         ObjectLock::new(period_ms, self.is_compliance() && existing.is_compliance())
     }
@@ -129,11 +136,10 @@ impl Repository {
         })
     }
 
-    /// Whether this handle locks nothing, although a snapshot is still locked and nobody has turned locking off.
+    /// Whether this handle locks nothing, although a snapshot is still locked. A policy that turns locking off may be forged.
     pub async fn lacks_lock_settings(&self) -> Result<bool> {
         Ok(self.object_lock.is_none()
-            && self.locked_until(&self.layout.repo_info()).await?.is_some_and(|until_ms| until_ms > now_ms())
-            && self.lock_policy().await? != Policy::Off)
+            && self.locked_until(&self.layout.repo_info()).await?.is_some_and(|until_ms| until_ms > now_ms()))
     }
 
     /// Compares this handle's lock with the policy. That takes one read, unless there is something new to adopt. With
@@ -185,6 +191,14 @@ impl Repository {
         Ok(check)
     }
 
+    /// Whether a snapshot is still locked for longer or more strictly than this handle would lock a new one.
+    pub async fn has_stronger_lock(&self) -> Result<bool> {
+        Ok(self
+            .running_lock(LOCKING_MS)
+            .await?
+            .is_some_and(|left| self.object_lock.is_none_or(|own| !own.covers(left))))
+    }
+
     /// What is left in `after_ms` of the lock of `__repo_info`, which every snapshot extends.
     async fn running_lock(&self, after_ms: u64) -> Result<Option<ObjectLock>> {
         let longest = self.lock_state(&self.layout.repo_info()).await?.retention;
@@ -200,7 +214,7 @@ impl Repository {
             }
             let left = self.running_lock(LOCKING_MS).await?;
             if left.is_none_or(|left| known.covers(left)) {
-                return Ok(Some(policy.confirmed_by(known)));
+                return Ok(Some(policy.limited_to(known)));
             }
         }
         let running = self.running_lock(0).await?;
@@ -213,7 +227,10 @@ impl Repository {
         }
         let mut existing = self.recent_locks(&|lock| policy.confirmed_by(lock) == policy).await?;
         existing.extend(running);
-        let confirmed = existing.into_iter().chain(self.object_lock).map(|lock| policy.confirmed_by(lock));
+        let confirmed = existing
+            .into_iter()
+            .map(|lock| policy.confirmed_by(lock))
+            .chain(self.object_lock.map(|known| policy.limited_to(known)));
         Ok(confirmed.max_by_key(|lock| (lock.is_compliance(), lock.period_ms)))
     }
 
@@ -230,6 +247,8 @@ impl Repository {
         }
         let mut adopting = self.with_object_lock(check.adopted);
         adopting.lock_refusal = Some(Arc::new(check.shortfall.map(Into::into).unwrap_or_default()));
-        Ok((adopting, None))
+        let is_weaker =
+            check.adopted.is_some() && unless_transient(adopting.has_stronger_lock().await)?.unwrap_or(false);
+        Ok((adopting, is_weaker.then(|| "its policy is weaker than its running locks".to_owned())))
     }
 }

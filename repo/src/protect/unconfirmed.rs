@@ -6,7 +6,7 @@ use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
 use crate::format::info::{parse_json, to_json_within};
 use crate::format::layout::{ObjectKind, SnapshotId};
-use crate::read::health::{Health, OBJECTS_DELETED, UNCONFIRMED_PREFIX, UNLOCKED};
+use crate::read::health::{Health, NOT_LOCKED_YET, OBJECTS_DELETED, UNCONFIRMED_PREFIX};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::Result;
@@ -66,6 +66,6 @@ impl Repository {
         }
         let path = self.layout.path_of(&snapshot, info);
         let is_unlocked = needs_lock && self.lacks_lock(&path, &self.read_info(&snapshot).await?).await?;
-        Ok(is_unlocked.then_some((snapshot, UNLOCKED)))
+        Ok(is_unlocked.then_some((snapshot, NOT_LOCKED_YET)))
     }
 }

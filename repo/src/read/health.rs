@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const OBJECTS_DELETED: &str = "objects that it needs have been deleted; copy it again, or take a new backup";
 /// What a copy records for a snapshot that it could not lock. A verification keeps it while the repository asks for locks.
 pub(crate) const UNLOCKED: &str = "it could not be locked when it was copied here; copy it again";
+/// What a listing says of an unconfirmed copy without its lock. It is never stored.
+pub(crate) const NOT_LOCKED_YET: &str = "it is not locked yet; unless its copy is still running, copy it again";
 /// Like [`UNLOCKED`], for the snapshot that a cancelled backup has left.
 pub(crate) const LEFT_UNLOCKED: &str =
     "its backup was cancelled, and the storage refuses to lock it; allow locking, or drop it";

@@ -7,7 +7,7 @@ use super::metadata::Source;
 use super::report::{MAX_FINDINGS, NOT_STORED, Report};
 use super::request::{Selection, Verified};
 use crate::format::layout::{PackId, SnapshotId};
-use crate::read::health::{Health, LEFT_UNLOCKED, PackDamage, UNLOCKED};
+use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, PackDamage, UNLOCKED};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
@@ -78,10 +78,7 @@ impl Repository {
         let (archived, all): (BTreeSet<PackId>, _) = all.partition(PackId::is_archived);
         let examined = self.examine_suspects(&all, examiner).await?;
         let mut health = self.health().await?;
-        // A running copy may be about to lock these. Listings report them for as long as it has not.
-        for (id, _) in health.derived.iter().filter(|(_, problem)| **problem == UNLOCKED) {
-            health.snapshots.entry(id.clone()).or_default().metadata_damage = None;
-        }
+        let mut warnings = Vec::from_iter(take_unlocked(&mut health));
         health.packs.retain(|pack, _| !examined.contains_key(pack));
         let confirmed: BTreeSet<PackId> =
             examined.values().flatten().map(|damage| damage.pack).filter(|pack| suspects.contains(pack)).collect();
@@ -106,7 +103,7 @@ impl Repository {
         update(&mut health, inventory, &impact, &top.labels, stamp, self.object_lock.is_some());
         self.check_there().await?;
 
-        let (mut findings, mut warnings) = (inventory.findings.clone(), Vec::new());
+        let mut findings = inventory.findings.clone();
         // The missing packs of a dropped snapshot are no damage, but they were not read either.
         let dropped = if suspects.is_subset(&confirmed) { Vec::new() } else { self.dropped(inventory).await? };
         warnings.extend(dropped.first().map(|first| {
@@ -191,6 +188,16 @@ impl Repository {
         }
         Ok(damage)
     }
+}
+
+/// A running copy may be about to lock its snapshots, so they get a warning and do not count as damaged.
+fn take_unlocked(health: &mut Health) -> Option<String> {
+    let mut warning = None;
+    for (id, problem) in health.derived.iter().filter(|(_, problem)| **problem == NOT_LOCKED_YET) {
+        health.snapshots.entry(id.clone()).or_default().metadata_damage = None;
+        warning = Some(format!("Snapshot {id}: {problem}"));
+    }
+    warning
 }
 
 fn databases(inventory: &Inventory, health: &Health, damaged_archives: &BTreeSet<Source>) -> Vec<DatabaseRead> {

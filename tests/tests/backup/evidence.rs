@@ -159,3 +159,28 @@ async fn a_copied_snapshot_without_the_log_of_its_source_is_a_gap() -> Outcome {
         .await?;
     report(&other, Some("although snapshot 'one'")).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_batch_and_an_unattached_source_are_gaps() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = backed_up(&site).await?;
+    copy(&db, "REPOSITORY d").await?;
+    report(&site, None).await?;
+    let earlier = db.files("__coffer_repository_.log");
+    db.drop_snapshot("one").await?;
+    report(&site, None).await?;
+
+    let other = site.peer().await?;
+    other
+        .cluster
+        .sql()
+        .run(&format!("CREATE REPOSITORY far WITH LOCAL ON LOCATION '{}'", site.cluster.location("far")))
+        .await?;
+    report(&other, Some("It is not attached")).await?;
+    other.cluster.sql().run(&db.create_repository).await?;
+    report(&other, None).await?;
+
+    db.files("__coffer_repository_.log").difference(&earlier).try_for_each(std::fs::remove_file)?;
+    db.incremental("three").await?;
+    report(&site, Some("that were stored up to")).await.map(drop)
+}

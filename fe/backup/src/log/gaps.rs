@@ -1,5 +1,7 @@
-//! Finds the parts of a period that have no log: those of dropped repositories, and days that have expired or are lost.
+//! Finds the parts of a period that have no log: those of dropped or unattached repositories, and days or batches
+//! that have expired or are lost.
 
+use super::traces::Traces;
 use crate::context::Context;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::backup_log::{DroppedLog, Entry, kind, outcome};
@@ -16,6 +18,8 @@ use std::time::Duration;
 
 const REPOSITORY: &str = "the repository";
 const DAY_MS: u64 = 86_400_000;
+/// Another cluster's entry of a backup is stored within this time, unless that cluster is lost.
+const STORING_MS: u64 = 600_000;
 const PARALLEL_READS: usize = 8;
 /// How long a statement waits for a repository that may be lost.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
@@ -29,8 +33,7 @@ pub(super) struct Search<'a> {
     pub(super) open: &'a coffer_repo::Repository,
     /// The days that have a log, oldest first.
     pub(super) days: &'a [String],
-    /// Those of the period that tell of a backup or of a gap.
-    pub(super) with_backups: BTreeSet<String>,
+    pub(super) traces: Traces,
     pub(super) period: &'a RangeInclusive<u64>,
 }
 
@@ -85,6 +88,7 @@ impl Search<'_> {
             }
         }
         gaps.extend(within_more(REPOSITORY, LISTING_TIMEOUT, self.of_lost_days(since_ms).boxed()).await?);
+        gaps.extend(within(REPOSITORY, self.of_lost_batches().boxed()).await?);
         Ok(gaps)
     }
 
@@ -128,6 +132,53 @@ impl Search<'_> {
                 gaps.push(self.gap(&entry.repository, first_ms, detail));
             }
         }
+        let dropped = BTreeSet::from_iter(all.values().map(|entry| &entry.repository));
+        gaps.extend(within_more(REPOSITORY, LISTING_TIMEOUT, self.of_sources(&dropped).boxed()).await?);
+        Ok(gaps)
+    }
+
+    /// A copy lacks what its source logged after the last backup that it brought.
+    async fn of_sources(&self, dropped: &BTreeSet<&String>) -> Result<Vec<Entry>> {
+        let mut sources = self.traces.sources();
+        sources.retain(|((cluster, name), _)| {
+            let is_attached = self.state.repositories.values().any(|one| one.name == *name || one.remote_name == *name);
+            *cluster != self.state.cluster_id && !is_attached && !dropped.contains(name)
+        });
+        if sources.is_empty() || !self.open.has_copies().await? {
+            return Ok(Vec::new());
+        }
+        let (end_ms, end_day) = (*self.period.end(), day_of(*self.period.end()));
+        let later_days = &self.days[self.days.partition_point(|day| *day < end_day)..];
+        for day in later_days.iter().take(2) {
+            let mut names = self.open.log_batches(day).await?;
+            names.retain(|name| name.last_ms > end_ms);
+            for (by, later) in entries(self.open, names).await? {
+                sources.retain(|((cluster, name), _)| (cluster, name) != (&by, &later.repository));
+            }
+        }
+        let text = |ms| {
+            format!("It is not attached, and its copy may lack its log after {}. Attach it to include that", time(ms))
+        };
+        Ok(sources.into_iter().map(|((_, name), ms)| self.gap(name, ms, text(ms))).collect())
+    }
+
+    /// Each batch names the one before it. If that ended before the period, its listing must have it.
+    async fn of_lost_batches(&self) -> Result<Vec<Entry>> {
+        let mut gaps = Vec::new();
+        for ms in self.traces.unseen_batches() {
+            let has_expired = self.days.len() >= KEPT_DAYS && day_of(ms) < self.days[0];
+            if has_expired || ms < self.open.info().created_ms {
+                continue;
+            }
+            let names = if self.period.contains(&ms) { Vec::new() } else { self.open.log_batches(&day_of(ms)).await? };
+            if !names.iter().any(|name| (name.first_ms..=name.last_ms).contains(&ms)) {
+                gaps.push(self.gap(
+                    &self.record.name,
+                    ms,
+                    format!("The entries that were stored up to {} are missing", time(ms)),
+                ));
+            }
+        }
         Ok(gaps)
     }
 
@@ -146,8 +197,11 @@ impl Search<'_> {
     /// A day without entries of backups is a gap if a snapshot of that day is here, unless its source has the log.
     async fn of_lost_days(&self, since_ms: u64) -> Result<Vec<Entry>> {
         let until_ms = now_ms().min(*self.period.end());
-        let is_empty = |ms: u64| !self.with_backups.contains(&day_of(ms));
-        if since_ms > until_ms || !(since_ms / DAY_MS..=until_ms / DAY_MS).any(|day| is_empty(day * DAY_MS)) {
+        let is_empty = |ms: u64| !self.traces.with_backups.contains(&day_of(ms));
+        let has_others = self.traces.backups.keys().any(|(cluster, _)| *cluster != self.state.cluster_id);
+        if since_ms > until_ms
+            || !has_others && !(since_ms / DAY_MS..=until_ms / DAY_MS).any(|day| is_empty(day * DAY_MS))
+        {
             return Ok(Vec::new());
         }
         let waiting = self.state.extensions().backup_log.outboxes.values().flat_map(|outbox| outbox.entries.values());
@@ -156,8 +210,12 @@ impl Search<'_> {
         let mut witnesses = BTreeMap::new();
         for one in self.open.begin_listing().await?.unchecked().await? {
             let ms = one.backup_time_ms;
+            // A lost cluster takes its waiting entries with it.
+            let is_after_last = one.cluster_id != self.state.cluster_id
+                && self.traces.last_backup_ms(&one.cluster_id).is_some_and(|last_ms| last_ms < ms)
+                && (self.state.extensions().predecessors.contains_key(&one.cluster_id) || ms + STORING_MS < now_ms());
             if (since_ms..=until_ms).contains(&ms)
-                && is_empty(ms)
+                && (is_empty(ms) || is_after_last)
                 && !one.is_native()
                 && !expected.contains(one.id.label())
             {
@@ -181,18 +239,16 @@ impl Search<'_> {
                 }
             }
         }
-        let (mut gaps, mut next) = (Vec::new(), (None, Vec::new()));
+        let mut gaps = Vec::new();
         for (day, (at_ms, id)) in witnesses {
-            // A backup is logged on the day that it ends.
-            let later = self.days.iter().find(|later| **later > day);
-            if let Some(day) = later.filter(|_| later != next.0) {
-                next = (later, entries(self.open, self.open.log_batches(day).await?).await?);
-            }
-            if !next.1.iter().any(|(_, entry)| entry.kind == kind::BACKUP && entry.label == id.label()) {
+            // A backup is logged when it ends, which may be after the period or on the next day.
+            if !has_backup(self.open, &self.days[self.days.partition_point(|earlier| *earlier < day)..], id.label())
+                .await?
+            {
                 gaps.push(self.gap(
                     &self.record.name,
                     at_ms,
-                    format!("The log of {day} is missing, although snapshot '{}' was taken then", id.label()),
+                    format!("Entries of {day} are missing, although snapshot '{}' was taken then", id.label()),
                 ));
             }
         }

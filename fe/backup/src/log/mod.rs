@@ -5,6 +5,7 @@
 pub(crate) mod dropped;
 mod gaps;
 pub mod read;
+mod traces;
 pub(crate) mod write;
 
 use crate::context::Context;

@@ -1,5 +1,6 @@
 //! Reads a repository's log, together with this cluster's entries that are not stored yet.
 
+use super::traces::Traces;
 use super::{gaps, write};
 use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
@@ -40,7 +41,7 @@ pub async fn read(
     let mut waiting = outbox.entries.clone();
     let days = day_of(*period.start())..=day_of(*period.end());
     let logged = within("the repository", open.log_days()).await?;
-    let mut with_backups = BTreeSet::new();
+    let mut traces = Traces::default();
     for day in logged.clone().into_iter().filter(|day| days.contains(day)) {
         let mut names = within("the repository", open.log_batches(&day)).await?;
         names.retain(|name| name.first_ms <= *period.end() && name.last_ms >= *period.start());
@@ -50,30 +51,24 @@ pub async fn read(
         let mut batches = stream::iter(names).map(read_one).buffered(PARALLEL_READS).boxed();
         while let Some(batch) = batches.next().await {
             let mut batch = batch?;
+            for (from_end, one) in batch.iter_mut().rev().enumerate() {
+                traces.add(&one.cluster_id, &one.entry, from_end == 0);
+                one.entry.follows_ms = None;
+            }
             batch.retain(|one| seen.insert((one.cluster_id.clone(), one.entry.id, one.entry.at_ms)));
             for one in batch.iter().filter(|one| one.cluster_id == state.cluster_id) {
                 if waiting.get(&one.entry.id) == Some(&one.entry) {
                     waiting.remove(&one.entry.id);
                 }
             }
-            if batch.iter().any(|one| [kind::BACKUP, kind::GAP].contains(&one.entry.kind.as_str())) {
-                with_backups.insert(day.clone());
-            }
             take(batch)?;
         }
     }
-    let gaps = gaps::Search {
-        context,
-        state: &state,
-        record: &record,
-        open: &open,
-        days: &logged,
-        with_backups,
-        period: &period,
-    }
-    .all()
-    .boxed()
-    .await?;
+    let gaps =
+        gaps::Search { context, state: &state, record: &record, open: &open, days: &logged, traces, period: &period }
+            .all()
+            .boxed()
+            .await?;
     take(gaps.into_iter().map(|entry| Logged { entry, cluster_id: String::new(), is_stored: true }).collect())?;
     // An unmounted folder would look like an empty log.
     within("the repository", open.check_there()).await?;

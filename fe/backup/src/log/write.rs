@@ -108,9 +108,12 @@ async fn store(context: &Context, repository: RepositoryId) -> Result<bool> {
         names += entry.databases.as_ref().map_or(0, |all| all.len());
         names <= BATCH_DATABASES
     });
-    let entries: Vec<Entry> = gap(&outbox, &record.name).into_iter().chain(of_day.cloned()).collect();
+    let mut entries: Vec<Entry> = gap(&outbox, &record.name).into_iter().chain(of_day.cloned()).collect();
     let through = entries.last().map_or(0, |last| last.id);
     let lasting = Vec::from_iter(entries.iter().filter(|entry| entry.dropped_log.is_some()).cloned());
+    if let Some(first) = entries.first_mut() {
+        first.follows_ms = context.meta.view(|state| state.extensions().backup_log.stored_ms.get(&repository).copied());
+    }
     let append = async {
         let open = context.open(&record).await?;
         for entry in &lasting {

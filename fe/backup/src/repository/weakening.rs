@@ -46,7 +46,13 @@ pub(crate) async fn against_storage(context: &Context, current: &Repository) -> 
         let (adopted, shortfall) = locks::known(context, current.id);
         let shortfall = shortfall.map(|why| format!("New backups lack the repository's Object Lock, because {why}. Set {LOCK_RETENTION} with ALTER REPOSITORY"));
         if follows_policy && (adopted.is_some() || shortfall.is_none()) {
-            return Ok(shortfall);
+            // Anyone who may write objects can weaken the policy.
+            let is_weaker = shortfall.is_none() && open.has_stronger_lock().await.unwrap_or(false);
+            return Ok(shortfall.or(is_weaker.then(|| format!(
+                "New backups get {} Object Lock, because the repository's policy was weakened since earlier ones were \
+                 locked. If that was not intended, set {LOCK_RETENTION} with ALTER REPOSITORY",
+                if adopted.is_some() { "a weaker" } else { "no" }
+            ))));
         }
         Ok(open.newest_lock().await?.and_then(|earlier| weaker_lock(current, earlier, LOCKING_MS)).or(shortfall))
     };

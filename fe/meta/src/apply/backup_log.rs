@@ -50,6 +50,9 @@ pub(super) fn change(state: &mut State, change: &LogChange, now_ms: u64) {
         }
         LogChange::Stored { repository, through, dropped } => {
             let Some(mut outbox) = log.outboxes.remove(repository) else { return };
+            if let Some(last) = outbox.entries.get(through).filter(|_| state.rules >= CLAIMS) {
+                log.stored_ms.insert(*repository, last.at_ms);
+            }
             outbox.entries.retain(|id, _| id > through);
             outbox.dropped = outbox.dropped.saturating_sub(*dropped);
             log.outboxes.set(*repository, Some(outbox).filter(|left| !left.entries.is_empty()));
@@ -104,6 +107,7 @@ pub(super) fn writable_repository_created(state: &mut State, id: RepositoryId) {
 /// Passes on the entries that the repository has not taken, and that of the drop.
 pub(super) fn repository_dropped(state: &mut State, id: RepositoryId) {
     let waiting = state.resilience.backup_log.outboxes.remove(&id);
+    state.resilience.backup_log.stored_ms.remove(&id);
     if state.rules < CLAIMS {
         return;
     }

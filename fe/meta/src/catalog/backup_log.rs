@@ -60,6 +60,9 @@ pub struct Entry {
     /// Of a DROP REPOSITORY.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped_log: Option<Box<DroppedLog>>,
+    /// In the first entry of a stored batch: the time of the last entry that the cluster stored there before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows_ms: Option<u64>,
 }
 
 /// Identifies a dropped repository, and says which part of its log no other repository had.
@@ -105,6 +108,9 @@ pub struct BackupLog {
     /// The newest entries of DROP REPOSITORY, by id.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub dropped_repositories: Map<u64, Entry>,
+    /// The time of the last entry that each repository has taken.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub stored_ms: Map<RepositoryId, u64>,
 }
 
 impl BackupLog {

@@ -176,7 +176,7 @@ async fn an_adopter_that_cannot_lock_stores_the_snapshots_and_says_so() {
 
     pair.target.store_lock_policy(None).await.unwrap();
     let free = pair.target.clone().under_lock_policy().await.unwrap().0;
-    assert_eq!(copy(&pair.source, &free, None).await.unwrap().warnings, [""; 0]);
+    assert!(copy(&pair.source, &free, None).await.unwrap().warnings.concat().contains("these copies get no lock"));
 }
 
 #[tokio::test]
@@ -224,4 +224,15 @@ async fn weaker_settings_do_not_become_the_policy_of_an_older_repository() {
         let policy = pair.target.check_lock_policy(false).await.unwrap().policy;
         assert_eq!((warning.is_some(), policy.is_none()), (is_weaker, is_weaker));
     }
+}
+
+#[tokio::test]
+async fn small_edits_of_the_policy_do_not_lengthen_an_adopted_lock() {
+    let pair = Pair::new().await;
+    pair.copy(Governance, Some("s0")).await;
+    let adopter = pair.target.clone().under_lock_policy().await.unwrap().0;
+    let known = adopter.object_lock().unwrap();
+    pair.target.store_lock_policy(Some(coffer_repo::ObjectLock::new(known.period_ms + 30_000, false))).await.unwrap();
+    let check = adopter.check_lock_policy(false).await.unwrap();
+    assert!(check.adopted == Some(known) && check.shortfall.is_some(), "{check:?}");
 }
