@@ -17,7 +17,7 @@
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
 //! Modules, bottom to top: `format`, `period` | `crypto` | `repository` | `read` | `protect` | `log`, `write` | `archive` |
-//! `view` | `points` | `delete` | `verify` | `copy`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
+//! `view` | `points` | `delete` | `verify` | `copy`, `prune`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
 //! modules are exported here.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
@@ -33,6 +33,7 @@ mod offload;
 pub mod period;
 pub mod points;
 mod protect;
+mod prune;
 mod read;
 pub mod repository;
 pub mod verify;

@@ -55,6 +55,8 @@ pub(crate) struct Collector<'a> {
     pub(crate) source: Source,
     /// All packs, if they were listed. A part that names another may have lost its layers, and is read again.
     pub(crate) stored: Option<BTreeSet<PackId>>,
+    /// The manifest parts that marking has read, and that name only `stored` packs.
+    pub(super) whole_parts: BTreeSet<String>,
     /// The references of each `__info_` object. These objects are immutable, so each is read only once.
     pub(crate) roots: BTreeMap<ObjectKey, Result<Root>>,
     /// The `__info_` objects whose packs were already removed from the garbage.
@@ -78,7 +80,7 @@ impl Scan {
         infos.map(|(id, object)| (id.clone(), object.clone())).collect()
     }
 
-    fn stat(&self, id: &SnapshotId, object: &SnapshotObject) -> Option<Stat> {
+    pub(super) fn stat(&self, id: &SnapshotId, object: &SnapshotObject) -> Option<Stat> {
         self.snapshots.get(id)?.get(object).copied()
     }
 
@@ -110,6 +112,7 @@ impl<'a> Collector<'a> {
             salvages: true,
             source: Source::Known,
             stored: None,
+            whole_parts: BTreeSet::new(),
             roots,
             marked,
             unreadable,
@@ -236,14 +239,19 @@ impl<'a> Collector<'a> {
                 {
                     packs = repository.packs_named_by(&key.0, &part, listed, Source::Storage).await;
                 }
-                Ok((key, unless_transient(packs)?))
+                Ok((key, part, unless_transient(packs)?))
             }
             .boxed()
         };
         let read = concurrently(parts, read).await?;
-        for (key, packs) in read {
+        for (key, part, packs) in read {
             match packs {
-                Ok(packs) => packs.iter().for_each(|pack| garbage.keep_pack(pack)),
+                Ok(packs) => {
+                    packs.iter().for_each(|pack| garbage.keep_pack(pack));
+                    let is_whole =
+                        self.stored.as_ref().is_some_and(|stored| packs.iter().all(|pack| stored.contains(pack)));
+                    self.whole_parts.extend(is_whole.then_some(part));
+                }
                 // The snapshot was dropped after the scan, so its unreadable part protects nothing.
                 Err(_) if !repository.exists(&repository.layout.path_of(&key.0, &key.1)).await? => {
                     self.marked.remove(&key);

@@ -212,7 +212,7 @@ async fn a_segment_expires_only_if_the_snapshot_that_replaces_it_is_readable() {
         let is_reported = problems.iter().any(|problem| problem.contains("changes before snapshot 's1'"));
         assert_eq!(is_reported, !object.is_empty(), "{object}: {problems:?}");
         let segments = fs::read_dir(dir.path().join("__coffer_repository_golden/archive")).unwrap();
-        assert_eq!(segments.count(), segments_left, "{object}");
+        assert_eq!(segments.flatten().filter(|one| one.file_name() != "cuts").count(), segments_left, "{object}");
     }
 }
 

@@ -6,9 +6,11 @@
 mod archive;
 mod candidates;
 mod keys;
+mod lacking;
 pub(crate) mod preview;
 mod report;
 
+pub(crate) use lacking::Lacking;
 pub use report::{PruneItem, PruneReport};
 
 use crate::archive::segment::Segments;
@@ -55,7 +57,7 @@ impl PrunePlan<'_> {
 
     /// Deletes the garbage. The plan may be stale, so the sweep writes its intent, checks for references again, and
     /// deletes only objects that are still unreferenced.
-    async fn execute(mut self) -> Result<PruneReport> {
+    async fn execute(mut self) -> Result<(PruneReport, Lacking)> {
         self.prune_segments(false).await?;
         self.collector.sweep(&mut self.garbage).await?;
         if self.collector.unreadable.is_empty()
@@ -69,7 +71,8 @@ impl PrunePlan<'_> {
         }
         self.repository.prune_markers(&self.archive, &mut self.collector.clock).boxed().await?;
         self.repository.prune_keys(false, &mut self.collector.clock, &mut self.kept).await?;
-        Ok(self.report())
+        let lacking = self.repository.lacking(&self.collector, &self.scan).boxed().await?;
+        Ok((self.report(), lacking))
     }
 
     async fn prune_segments(&mut self, dry_run: bool) -> Result<()> {
@@ -103,21 +106,16 @@ impl PrunePlan<'_> {
 }
 
 impl Repository {
-    /// Deletes what no snapshot or running job needs. A dry run writes nothing and reports what would be deleted.
-    pub async fn prune(&self, remover: &Remover, dry_run: bool) -> Result<PruneReport> {
-        self.prune_with_progress(remover, dry_run, &PruneProgress::default()).await
-    }
-
-    /// Like [`Repository::prune`], and keeps `progress` up to date.
-    pub async fn prune_with_progress(
+    /// The deleting part of [`Repository::prune`]. A dry run looks for nothing that is lacking.
+    pub(crate) async fn delete_unneeded(
         &self,
         remover: &Remover,
         dry_run: bool,
         progress: &PruneProgress,
-    ) -> Result<PruneReport> {
+    ) -> Result<(PruneReport, Lacking)> {
         let repository = self.lock_aware().await?;
         if dry_run {
-            repository.plan_prune(remover, Some(remover.now_ms), progress).await?.explain().await
+            Ok((repository.plan_prune(remover, Some(remover.now_ms), progress).await?.explain().await?, Lacking::new()))
         } else {
             repository.plan_prune(remover, None, progress).await?.execute().await
         }

@@ -436,6 +436,17 @@ impl World {
     async fn prune(&self, repository: &Repository, cluster: usize) -> Result<()> {
         let report = repository.prune(&self.remover(cluster), false).await?;
         self.count(Event::Pruned, report.items.iter().any(|item| item.deleted));
+        // It may report a backup that is about to withdraw, but that backup must not finish.
+        for backup in
+            self.backups.borrow().iter().filter(|_| repository.info().name == self.observer.repository.info().name)
+        {
+            let texts = ["{} has a damaged object", "references of snapshot {}"]
+                .map(|text| text.replace("{}", &backup.job.id.to_string()));
+            if texts.iter().any(|text| report.problems.concat().contains(text)) {
+                self.has_recorded_damage.set(true);
+                backup.progress.reported_damaged.set(!self.fills_up.get());
+            }
+        }
         Ok(())
     }
 

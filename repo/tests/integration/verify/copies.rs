@@ -202,3 +202,22 @@ async fn another_process_takes_over_the_leases_of_a_copy() {
         assert!(refusal.message().contains("is in use"), "{refusal}");
     }
 }
+
+/// This is what a deleter without an intent leaves if it is killed before its audit.
+#[tokio::test]
+async fn a_prune_records_the_snapshots_that_lack_a_pack() {
+    let fixture = Fixture::new(false).await;
+    for path in fixture.objects.keys().filter(|path| path.contains("/packs/") || path.contains("/__meta_")) {
+        let mut objects = fixture.objects.clone();
+        objects.remove(path);
+        let repository = fixture.open(store_of(&objects).await).await.unwrap();
+        let broken = fixture.unrestorable(&repository).await;
+        let problems = repository.prune(&Default::default(), false).await.unwrap().problems;
+        assert!(broken.is_empty() || problems.concat().contains(path), "{path}: {problems:?}");
+        for (label, _) in broken {
+            let listed = repository.overview(Some(&label)).await.unwrap().0;
+            assert!(listed[0].health.damage().is_some(), "{path}");
+        }
+        assert_eq!(repository.prune(&Default::default(), false).await.unwrap().problems, [""; 0], "{path}");
+    }
+}

@@ -223,6 +223,8 @@ async fn a_segment_stays_if_the_snapshot_that_replaces_it_has_a_bad_part_or_pack
         assert_eq!(objects_of(&*store).await.keys().any(|path| path.contains(&first)), stays, "{path}");
         assert_eq!(problems.iter().any(|text| text.contains("before snapshot 's1'")), stays, "{problems:?}");
         assert_eq!(problems.iter().any(|text| text.contains("restores, but")), path == mirror, "{problems:?}");
+        // The prune has recorded what is missing, so start again.
+        let (_, repository) = open(&objects).await;
         let checks = repository.quick_checks().await.unwrap();
         let damage = checks.first_damage("s1", &repository.archives().await.unwrap(), &|_| ()).await.unwrap();
         assert_eq!(
