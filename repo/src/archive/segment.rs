@@ -138,7 +138,7 @@ impl Repository {
         self
     }
 
-    /// Costs one listing, and one read per segment.
+    /// Lists the folders and the markers, and costs one read per segment.
     pub(crate) async fn segments(&self) -> Result<Segments> {
         self.list_segments(Source::Storage).await
     }
@@ -155,7 +155,13 @@ impl Repository {
         self.summary_cache.iter().for_each(|cache| cache.retain_segments(&ids.iter().copied().collect()));
         let mut found = self.read_heads(ids.clone(), source).await?;
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
-        let markers = self.markers_beside(&found, has(self.layout.cuts())).await?;
+        let has_cuts = has(self.layout.cuts());
+        // If all folders are lost, a verification finds their markers, and its results create folders without a head.
+        let may_have_markers = has_cuts
+            || matches!(source, Source::Storage)
+            || found.values().any(|one| one.head.is_promised)
+            || ids.iter().any(|id| !found.contains_key(id));
+        let markers = if may_have_markers { self.markers_beside(&found, has_cuts).await? } else { Markers::default() };
         self.add_lost(&mut found, &markers).await?;
         self.unlink_cut(&mut found, &markers).await?;
         for link in found.values().filter_map(|segment| segment.previous).collect::<Vec<_>>() {
@@ -199,9 +205,6 @@ impl Repository {
     }
 
     async fn markers_beside(&self, found: &BTreeMap<PackPrefix, Segment>, has_cuts: bool) -> Result<Markers> {
-        if !has_cuts && found.values().all(|one| !one.head.is_promised) {
-            return Ok(Markers::default());
-        }
         let promised = self.promise_markers().await?;
         // A copy may have begun to bring a segment since the folders were listed. It writes the cut marker first.
         let may_have_cuts = has_cuts || promised.iter().any(|id| !found.contains_key(id));

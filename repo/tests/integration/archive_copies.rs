@@ -402,3 +402,13 @@ async fn a_segment_that_was_lost_while_it_was_open_stays_damage_when_its_timelin
     repository.mark_ended(&head(sample::PREFIX, sample::id(), START), last.number).await.unwrap();
     assert_damaged(&repository, &first).await;
 }
+
+#[tokio::test]
+async fn the_loss_of_the_whole_archive_folder_is_damage_if_it_was_promised() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [repository, _] = promised_archives([dirs[0].path(), dirs[1].path()]).await;
+    let archive = records(dirs[0].path())[0].ancestors().nth(3).unwrap().to_owned();
+    std::fs::remove_dir_all(&archive).unwrap();
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert_damaged(&repository, &archive.join("1".repeat(16)).join("records/0000000000")).await;
+}

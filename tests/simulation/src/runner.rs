@@ -111,7 +111,10 @@ pub(crate) fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result
     let memory = Some(PathBuf::from("/dev/shm")).filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir);
     let root = tempfile::Builder::new().prefix("coffer-simulation.").tempdir_in(memory)?;
     let output = Command::new("timeout")
-        .args(["--foreground", &(MAX_SECONDS + 5 * arguments.days).to_string()])
+        .args([
+            "--foreground",
+            &(MAX_SECONDS + if arguments.recommended { 30 } else { 5 } * arguments.days).to_string(),
+        ])
         // This path stays valid when a build replaces the program.
         .arg(format!("/proc/{}/exe", std::process::id()))
         .args(arguments.for_seed(seed))

@@ -137,13 +137,27 @@ impl Search<'_> {
         Ok(gaps)
     }
 
+    /// Whether the cluster has a repository of this name that existed at `ms`. One that does not open fails its own report.
+    async fn has_source(&self, name: &str, ms: u64) -> bool {
+        for one in
+            Vec::from_iter(self.state.repositories.values().filter(|one| one.name == name || one.remote_name == name))
+        {
+            let opened = tokio::time::timeout(PATIENCE, self.context.open(one)).await;
+            if !matches!(opened, Ok(Ok(open)) if open.info().created_ms > ms) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// A copy lacks what its source logged after the last backup that it brought.
     async fn of_sources(&self, dropped: &BTreeSet<&String>) -> Result<Vec<Entry>> {
-        let mut sources = self.traces.sources();
-        sources.retain(|((cluster, name), _)| {
-            let is_attached = self.state.repositories.values().any(|one| one.name == *name || one.remote_name == *name);
-            *cluster != self.state.cluster_id && !is_attached && !dropped.contains(name)
-        });
+        let mut sources = Vec::new();
+        for (key @ (cluster, name), ms) in self.traces.sources() {
+            if *cluster != self.state.cluster_id && !dropped.contains(name) && !self.has_source(name, ms).await {
+                sources.push((key, ms));
+            }
+        }
         if sources.is_empty() || !self.open.has_copies().await? {
             return Ok(Vec::new());
         }
@@ -165,9 +179,9 @@ impl Search<'_> {
     /// Each batch names the one before it. If that ended before the period, its listing must have it.
     async fn of_lost_batches(&self) -> Result<Vec<Entry>> {
         let mut gaps = Vec::new();
-        for ms in self.traces.unseen_batches() {
+        for ms in self.traces.unseen_batches(self.open.info().created_ms) {
             let has_expired = self.days.len() >= KEPT_DAYS && day_of(ms) < self.days[0];
-            if has_expired || ms < self.open.info().created_ms {
+            if has_expired {
                 continue;
             }
             let names = if self.period.contains(&ms) { Vec::new() } else { self.open.log_batches(&day_of(ms)).await? };

@@ -14,15 +14,15 @@ pub(super) struct Traces {
     copies: BTreeMap<(String, String), u64>,
     /// The time of each batch's last entry.
     batch_ends: BTreeSet<u64>,
-    /// The times that batches name as the ends of those before them.
-    followed: BTreeSet<u64>,
+    /// The times that batches name as the ends of those before them, with the time of the entry that names each.
+    followed: BTreeMap<u64, u64>,
     has_damage: bool,
 }
 
 impl Traces {
     pub(super) fn add(&mut self, cluster: &str, entry: &Entry, ends_batch: bool) {
         self.batch_ends.extend(ends_batch.then_some(entry.at_ms));
-        self.followed.extend(entry.follows_ms);
+        self.followed.extend(entry.follows_ms.map(|ms| (ms, entry.at_ms)));
         self.has_damage |= entry.kind == kind::GAP && entry.outcome == outcome::DAMAGED;
         if [kind::BACKUP, kind::GAP].contains(&entry.kind.as_str()) {
             self.with_backups.insert(day_of(entry.at_ms));
@@ -37,19 +37,51 @@ impl Traces {
     }
 
     /// The ends of the batches that another names, but that were not read. An unreadable batch is reported by itself.
-    pub(super) fn unseen_batches(&self) -> Vec<u64> {
-        self.followed.difference(&self.batch_ends).copied().filter(|_| !self.has_damage).collect()
+    /// The first batch of a repository that was created anew at `created_ms` names one that it never had.
+    pub(super) fn unseen_batches(&self, created_ms: u64) -> Vec<u64> {
+        let unseen = self.followed.iter().filter(|(ms, _)| !self.has_damage && !self.batch_ends.contains(ms));
+        unseen.filter(|(ms, by_ms)| **ms >= created_ms || **by_ms < created_ms).map(|(ms, _)| *ms).collect()
     }
 
     /// Each cluster and repository from which backups were copied, with the time of the last one that the log has.
     pub(super) fn sources(&self) -> Vec<(&(String, String), u64)> {
-        let is_source = |key: &(String, String)| {
-            !self.copies.contains_key(key) && self.copies.keys().any(|(cluster, _)| *cluster == key.0)
+        let is_source = |(key, ms): &(&(String, String), u64)| {
+            self.copies.get(*key).is_none_or(|copied_ms| copied_ms < ms)
+                && self.copies.keys().any(|(cluster, target)| *cluster == key.0 && *target != key.1)
         };
-        self.backups.iter().filter(|(key, _)| is_source(key)).map(|(key, ms)| (key, *ms)).collect()
+        self.backups.iter().map(|(key, ms)| (key, *ms)).filter(is_source).collect()
     }
 
     pub(super) fn last_backup_ms(&self, cluster: &str) -> Option<u64> {
         self.backups.iter().filter(|((by, _), _)| by == cluster).map(|(_, ms)| *ms).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn traces(entries: &[(&str, &str, u64, Option<u64>)]) -> Traces {
+        let mut traces = Traces::default();
+        for &(kind, repository, at_ms, follows_ms) in entries {
+            let mut entry = Entry::default();
+            (entry.kind, entry.repository) = (kind.to_owned(), repository.to_owned());
+            (entry.at_ms, entry.follows_ms) = (at_ms, follows_ms);
+            traces.add("c", &entry, true);
+        }
+        traces
+    }
+
+    #[test]
+    fn a_source_stays_one_after_a_copy_back() {
+        let read =
+            traces(&[(kind::COPY, "safe", 1, None), (kind::BACKUP, "safe", 2, None), (kind::COPY, "offsite", 3, None)]);
+        assert_eq!(read.sources(), [(&("c".to_owned(), "safe".to_owned()), 2)]);
+    }
+
+    #[test]
+    fn a_copy_misses_a_batch_from_before_its_creation() {
+        let read = traces(&[(kind::BACKUP, "safe", 20, Some(10)), (kind::BACKUP, "safe", 30, Some(20))]);
+        assert_eq!([5, 15, 25].map(|created_ms| read.unseen_batches(created_ms)), [vec![10], vec![], vec![10]]);
     }
 }
