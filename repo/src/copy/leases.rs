@@ -1,14 +1,18 @@
 //! A copy's leases in its two repositories.
 
-use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::protect::lease::Lease;
 use crate::repository::Repository;
+use crate::repository::objects::concurrently;
 use coffer_stdx::{Error, Result};
+use futures::FutureExt;
 use futures::lock::Mutex;
 use std::collections::BTreeSet;
 
 /// The prefixes that fit into a lease. A prune may delete unreferenced packs of others, which are then copied again.
 const MAX_PREFIXES: usize = 40_000;
+/// How many unfinished snapshots of earlier rounds and attempts a lease keeps naming.
+const MAX_UNFINISHED: usize = 256;
 
 /// The leases that keep drops and prunes from failing a copy.
 #[derive(Debug)]
@@ -24,6 +28,8 @@ pub struct Leases {
 struct Held {
     source: Option<Vec<SnapshotId>>,
     target: Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>,
+    /// Whether `target` names such a snapshot.
+    has_unfinished: bool,
 }
 
 impl Leases {
@@ -60,7 +66,21 @@ impl Leases {
         prefixes: BTreeSet<PackPrefix>,
     ) -> Result<()> {
         let mut held = self.held.lock().await;
-        held.target = Some((snapshots, prefixes.into_iter().take(MAX_PREFIXES).collect()));
+        // Without a lease, a snapshot that was staged but not published would look as if it had lost its info.
+        let (earlier, earlier_prefixes) = held.target.clone().unwrap_or_default();
+        let look = |id: SnapshotId| {
+            async move {
+                let objects = target.objects_of(&id).await?;
+                Ok((!objects.is_empty() && objects.iter().all(|one| one.kind != ObjectKind::Info)).then_some(id))
+            }
+            .boxed()
+        };
+        let found = concurrently(earlier.into_iter().filter(|id| !snapshots.contains(id)).collect(), look).await?;
+        let unfinished = Vec::from_iter(found.into_iter().flatten().take(MAX_UNFINISHED));
+        held.has_unfinished = !unfinished.is_empty();
+        let kept = if unfinished.is_empty() { BTreeSet::new() } else { earlier_prefixes };
+        held.target =
+            Some(([snapshots, unfinished].concat(), prefixes.into_iter().chain(kept).take(MAX_PREFIXES).collect()));
         self.write_target(target, &held, self.duration_ms).await?;
         // Neither locations nor ids tell: a location has many spellings, and a folder may have been duplicated.
         if source.exists(&self.target_path(source)).await? {
@@ -94,7 +114,7 @@ impl Leases {
         let in_source =
             async { if held.source.is_some() { source.release_lease(&self.names[0]).await } else { Ok(()) } };
         let in_target = async {
-            if has_finished {
+            if has_finished && !held.has_unfinished {
                 target.release_lease(&self.names[1]).await
             } else {
                 self.write_target(target, &held, 0).await

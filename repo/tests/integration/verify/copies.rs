@@ -221,3 +221,23 @@ async fn a_prune_records_the_snapshots_that_lack_a_pack() {
         assert_eq!(repository.prune(&Default::default(), false).await.unwrap().problems, [""; 0], "{path}");
     }
 }
+
+#[tokio::test]
+async fn what_an_interrupted_attempt_has_staged_is_no_damage_if_the_next_one_skips_that_snapshot() {
+    let fixture = Fixture::new(false).await;
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    let store = coffer_store::faulty::Faulty::new(store_of(&Default::default()).await, |call| {
+        call.path.contains("__ss_s0/__info_").then(|| coffer_stdx::Error::unavailable("down"))
+    });
+    let target = Repository::create(Arc::new(store), "target", 1).await.unwrap().0;
+    let mover = LocalMover::new(source.clone(), target.clone(), std::env::temp_dir(), |_| ());
+    let leases = Leases::new("1", String::new(), 60_000, true);
+    for (label, works) in [("s0", false), ("s2", true)] {
+        let copied = Copier::new(&source, &target, Some(&[label.to_owned()])).run_once(&mover, &leases).await;
+        assert_eq!(copied.is_ok(), works);
+    }
+    leases.release(&source, &target, true).await.unwrap();
+    assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, []);
+    target.prune(&Default::default(), false).await.unwrap();
+    assert_eq!(target.snapshots().await.unwrap().len(), 1);
+}
