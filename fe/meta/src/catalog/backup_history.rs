@@ -65,7 +65,9 @@ impl BackupHistory {
     pub fn lacks(&self, repository: &Repository, label: &str, timestamp: &str) -> bool {
         let folder = folder(repository);
         let recent = self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder);
-        recent.take(RECENT_BACKUPS).any(|past| past.timestamp.as_str() <= timestamp)
+        let recent = Vec::from_iter(recent.take(RECENT_BACKUPS).map(|past| past.timestamp.as_str()));
+        // A full history may have forgotten a backup of the same second as its oldest one.
+        recent.iter().any(|past| *past < timestamp || *past == timestamp && recent.len() < RECENT_BACKUPS)
             && !self.0.iter().any(|past| past.label == label && past.timestamp == timestamp)
     }
 
@@ -125,5 +127,31 @@ impl BackupHistory {
             *count += usize::from(keep);
             keep
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::cluster::Access;
+
+    #[test]
+    fn a_forgotten_backup_of_the_same_second_as_the_oldest_record_is_not_foreign() {
+        let repository = crate::fixtures::repository(Access::S3, "s3://b", &[]);
+        let past = |second: u64| PastBackup {
+            job: JobId(second),
+            repository: repository.id,
+            folder: String::new(),
+            label: "known".to_owned(),
+            timestamp: second.to_string(),
+            pack_prefix: String::new(),
+            same_lineage: true,
+            finished_ms: 0,
+            round: 0,
+            versions: BTreeMap::new(),
+        };
+        let lacks =
+            |count, second| BackupHistory((1..=count).rev().map(past).collect()).lacks(&repository, "other", second);
+        assert_eq!([lacks(8, "1"), lacks(8, "2"), lacks(7, "1")], [false, true, true]);
     }
 }
