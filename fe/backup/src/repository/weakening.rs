@@ -48,11 +48,14 @@ pub(crate) async fn against_storage(context: &Context, current: &Repository) -> 
         if follows_policy && (adopted.is_some() || shortfall.is_none()) {
             // Anyone who may write objects can weaken the policy.
             let is_weaker = shortfall.is_none() && open.has_stronger_lock().await.unwrap_or(false);
-            return Ok(shortfall.or(is_weaker.then(|| format!(
-                "New backups get {} Object Lock, because the repository's policy was weakened since earlier ones were \
+            return Ok(shortfall.or(is_weaker.then(|| {
+                format!(
+                    "New backups get {}. The repository's policy was weakened since earlier ones were \
                  locked. If that was not intended, set {LOCK_RETENTION} with ALTER REPOSITORY",
-                if adopted.is_some() { "a weaker" } else { "no" }
-            ))));
+                    adopted
+                        .map_or("no Object Lock".to_owned(), |lock| format!("the repository's Object Lock ({lock})"))
+                )
+            })));
         }
         Ok(open.newest_lock().await?.and_then(|earlier| weaker_lock(current, earlier, LOCKING_MS)).or(shortfall))
     };
