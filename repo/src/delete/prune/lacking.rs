@@ -23,13 +23,19 @@ impl Repository {
             let parts = root.parts.iter().filter(|part| !collector.whole_parts.contains(*part));
             unread.extend(parts.map(|part| (id.clone(), part.clone())));
         }
-        let source = collector.source;
+        let (source, blocking) = (collector.source, &collector.unreadable);
         let read = |(id, part): (SnapshotId, String)| {
             async move {
                 Ok(match unless_transient(self.packs_named_by(&id, &part, stat(&id, &part), source).await)? {
                     Ok(named) => {
                         let absent = Vec::from_iter(named.iter().copied().filter(|pack| !stored.contains(pack)));
                         (!absent.is_empty()).then_some((id, absent))
+                    }
+                    // Every prune reports a corrupt part that blocks it, and putting the part back is enough to end that.
+                    Err(error)
+                        if error.kind() == ErrorKind::Corrupt && blocking.contains_key(&format!("snapshot {id}")) =>
+                    {
+                        None
                     }
                     Err(error) => {
                         matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt).then_some((id, Vec::new()))

@@ -436,17 +436,6 @@ impl World {
     async fn prune(&self, repository: &Repository, cluster: usize) -> Result<()> {
         let report = repository.prune(&self.remover(cluster), false).await?;
         self.count(Event::Pruned, report.items.iter().any(|item| item.deleted));
-        // It may report a backup that is about to withdraw, but that backup must not finish.
-        for backup in
-            self.backups.borrow().iter().filter(|_| repository.info().name == self.observer.repository.info().name)
-        {
-            let texts = ["{} has a damaged object", "references of snapshot {}"]
-                .map(|text| text.replace("{}", &backup.job.id.to_string()));
-            if texts.iter().any(|text| report.problems.concat().contains(text)) {
-                self.has_recorded_damage.set(true);
-                backup.progress.reported_damaged.set(!self.fills_up.get());
-            }
-        }
         Ok(())
     }
 
@@ -475,6 +464,17 @@ impl World {
     pub(crate) fn finish(&self) {
         for backup in self.backups.borrow().iter() {
             self.check(backup);
+        }
+        // A prune may record a backup that is about to withdraw as damaged, but never one that finishes.
+        let listed = complete(self.observer.repository.overview(None)).unwrap().0;
+        for backup in self.backups.borrow().iter().filter(|_| !self.fills_up.get()) {
+            let id = &backup.job.id;
+            let mut own = listed.iter().filter(|one| one.summary.as_ref().is_some_and(|summary| summary.id == *id));
+            if !backup.progress.finished.get() {
+                self.has_recorded_damage.set(true);
+            } else if own.any(|one| one.health.damage().is_some()) {
+                self.report(Violation::UnexpectedError, format!("{id} has finished, but is recorded as damaged"));
+            }
         }
         self.observer.bucket().quota = None;
         self.observer.bucket().now_ms += 8 * DAY_MS;
