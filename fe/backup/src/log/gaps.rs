@@ -143,7 +143,7 @@ impl Search<'_> {
             Vec::from_iter(self.state.repositories.values().filter(|one| one.name == name || one.remote_name == name))
         {
             let opened = tokio::time::timeout(PATIENCE, self.context.open(one)).await;
-            if !matches!(opened, Ok(Ok(open)) if open.info().created_ms > ms) {
+            if opened.is_ok_and(|opened| opened.ok().is_none_or(|open| open.info().created_ms <= ms)) {
                 return true;
             }
         }

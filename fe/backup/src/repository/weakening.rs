@@ -47,7 +47,11 @@ pub(crate) async fn against_storage(context: &Context, current: &Repository) -> 
         let shortfall = shortfall.map(|why| format!("New backups lack the repository's Object Lock, because {why}. Set {LOCK_RETENTION} with ALTER REPOSITORY"));
         if follows_policy && (adopted.is_some() || shortfall.is_none()) {
             // Anyone who may write objects can weaken the policy.
-            let is_weaker = shortfall.is_none() && open.has_stronger_lock().await.unwrap_or(false);
+            let is_weaker = shortfall.is_none()
+                && match open.has_stronger_lock().await {
+                    Err(error) if error.kind().is_transient() => return Err(error),
+                    found => found.unwrap_or(false),
+                };
             return Ok(shortfall.or(is_weaker.then(|| {
                 format!(
                     "New backups get {}. The repository's policy was weakened since earlier ones were \
