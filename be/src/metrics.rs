@@ -84,7 +84,15 @@ impl Metrics {
 
     /// The response body of `/metrics`.
     pub fn text(&self) -> Result<String> {
-        let encoded = TextEncoder::new().encode_to_string(&self.registry.gather());
+        let sampled = MetricFactory { registry: Registry::new() };
+        let requests = sampled.counters(
+            "storage_requests_total",
+            "Storage requests by repository, kind and activity",
+            &["repository", "kind", "activity"],
+        );
+        coffer_store::requests::for_each(|labels, count| requests.with_label_values(&labels).inc_by(count));
+        let encoded =
+            TextEncoder::new().encode_to_string(&[self.registry.gather(), sampled.registry.gather()].concat());
         encoded.map_err(|error| Error::bug(format!("metrics: {error}")))
     }
 }

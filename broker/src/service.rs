@@ -3,8 +3,9 @@
 //! Each request is counted, timed and logged once, here, with its job and location but never its properties. A stream
 //! reserves memory before it touches the storage, and always releases it when it ends.
 //!
-//! The small requests of SQL statements carry a timeout (`patience_ms`), and fail within it with the storage's last
-//! error. They never queue behind jobs for rate limits or memory, so a slow backup cannot block a statement that
+//! The small requests of SQL statements carry a timeout (`patience_ms`), and fail with the storage's last error once
+//! it has not answered for that long.
+//! They never queue behind jobs for rate limits or memory, so a slow backup cannot block a statement that
 //! updates its repository's credentials.
 //!
 //! Unary calls are handled here, and byte streams in `objects`.
@@ -113,7 +114,7 @@ async fn with_timeout<T>(timeout: Option<Duration>, work: impl Future<Output = R
             limit.as_secs_f32()
         ))
     };
-    retry::within(limit, late, work).await
+    retry::unless_stalled(limit, late, work).await
 }
 
 /// A request in progress. Logs and counts its outcome exactly once.
@@ -359,8 +360,15 @@ impl Batches for Service {
     async fn scan(&self, request: Request<v1::ManyPaths>) -> Answer<Self::ScanStream> {
         let request = request.into_inner();
         let running = self.begin("list", &request.storage, request.paths.first().map_or("", String::as_str));
-        let entries =
-            async { Ok(self.store(request.storage).await?.scan(&request.paths).await?.map_ok(Into::into).boxed()) };
+        let entries = async {
+            let store = self.store(request.storage).await?;
+            // HDFS has only the default scan, which would leave the client without an answer until its end.
+            let entries = match store.has_folders() && !store.may_be_mount_point() {
+                true => coffer_store::scan_lazily(store, &request.paths).await?,
+                false => store.scan(&request.paths).await?,
+            };
+            Ok(entries.map_ok(Into::into).boxed())
+        };
         running.listing(entries).await
     }
 

@@ -51,6 +51,17 @@ fn opts(name: &str, help: &str) -> Opts {
     Opts::new(format!("coffer_fe_{name}"), help)
 }
 
+/// A registry with the current counts of this process's storage requests.
+fn storage_requests() -> prometheus::Result<Registry> {
+    let requests = IntCounterVec::new(
+        opts("storage_requests_total", "Storage requests by repository, kind and activity."),
+        &["repository", "kind", "activity"],
+    )?;
+    coffer_store::requests::for_each(|labels, count| requests.with_label_values(&labels).inc_by(count));
+    let registry = Registry::new();
+    registry.register(Box::new(requests)).map(|()| registry)
+}
+
 /// The metrics of balancing and notifications.
 #[derive(Debug, Clone)]
 struct Upkeep {
@@ -270,7 +281,9 @@ impl Metrics {
             self.schedule_failed.with_label_values(&[schedule]).set(i64::from(*failed));
         }
         let mut text = Vec::new();
-        let encoded = TextEncoder::new().encode(&self.registry.gather(), &mut text);
+        let encoded = storage_requests().and_then(|sampled| {
+            TextEncoder::new().encode(&[self.registry.gather(), sampled.gather()].concat(), &mut text)
+        });
         encoded.map_err(|error| Error::bug(format!("metrics: {error}")))?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }

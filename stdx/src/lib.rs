@@ -14,6 +14,7 @@ pub mod net;
 pub mod notify;
 pub mod options;
 pub mod per_process;
+pub mod progress;
 pub mod retry;
 pub mod secret;
 mod shared_sync;

@@ -4,6 +4,7 @@
 //! error instead of a bare timeout.
 
 use crate::error::{Error, Result};
+use crate::progress;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use std::future::Future;
@@ -27,14 +28,24 @@ pub async fn within<T>(
 ) -> Result<T> {
     let last = LastError::default();
     let outcome = tokio::time::timeout(limit, LAST.scope(Arc::clone(&last), work)).await;
-    outcome.unwrap_or_else(|_| {
-        // Nothing panics while it holds the lock.
-        let last = last.lock().unwrap_or_else(PoisonError::into_inner).take();
-        Err(match last {
-            Some(last) => Error::new(last.kind(), format!("{last} (gave up after {} s)", limit.as_secs_f32())),
-            None => late(),
-        })
-    })
+    outcome.unwrap_or_else(|_| Err(gave_up(&last, limit).unwrap_or_else(late)))
+}
+
+/// Like [`within`], but `limit` starts again whenever `work` reports [`progress`], as each answer from a repository does.
+pub async fn unless_stalled<T>(
+    limit: Duration,
+    late: impl FnOnce() -> Error,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let last = LastError::default();
+    let outcome = progress::timeout(limit, LAST.scope(Arc::clone(&last), work)).await;
+    outcome.unwrap_or_else(|| Err(gave_up(&last, limit).unwrap_or_else(late)))
+}
+
+fn gave_up(last: &LastError, limit: Duration) -> Option<Error> {
+    // Nothing panics while it holds the lock.
+    let last = last.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+    Some(Error::new(last.kind(), format!("{last} (gave up after {} s)", limit.as_secs_f32())))
 }
 
 /// Whether the current task runs inside [`within`], which means that a caller is waiting with a deadline.

@@ -12,8 +12,9 @@
 //! - memory use is bounded, regardless of object size and listing length.
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
-//! `path`, `entry`, `batch`, `body`, `buffers`, `digest`, `gateway`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate` |
-//! `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `faulty`, `simulated` | `open` | `suite`.
+//! `path`, `entry`, `batch`, `body`, `buffers`, `digest`, `gateway`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate`,
+//! `requests` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `metered`, `faulty`,
+//! `simulated` | `open` | `suite`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
@@ -47,11 +48,13 @@ pub mod limited;
 pub mod local;
 pub mod lock;
 pub mod memory;
+pub mod metered;
 pub mod null;
 pub mod open;
 pub mod path;
 pub mod rate;
 pub mod remote;
+pub mod requests;
 pub mod retrying;
 #[expect(clippy::disallowed_methods, reason = "simulations replace this store")]
 pub mod s3;
@@ -63,7 +66,7 @@ mod stall_timer;
 pub mod suite;
 mod threads;
 
-pub use batch::MAX_BATCH_PATHS;
+pub use batch::{MAX_BATCH_PATHS, scan_lazily};
 pub use body::{from_bytes, read_all, rechunk};
 pub use budget::Budget;
 pub use compat::in_open::*;

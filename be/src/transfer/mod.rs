@@ -42,31 +42,33 @@ use coffer_proto::v1;
 use coffer_repo::{Credential, Repository};
 use coffer_stdx::fsx::TMP_SUFFIX;
 use coffer_stdx::{Error, Result};
+use coffer_store::requests::Activity;
 use coffer_store::{LocalAccess, Store};
 use std::path::Path;
 use std::sync::Arc;
 
 async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
     let storage = storage.ok_or_else(|| Error::bug(format!("task {} has no storage", ctx.id)))?;
-    let (store, credential) = connect_to(&ctx.config, storage).await?;
+    let (store, credential) = connect_to(&ctx.config, storage, name).await?;
     Repository::reopen_with(store, name, &credential).await
 }
 
 /// Opens a repository that the leader has just used, without a request where that is possible.
 async fn open_known(config: &Config, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
     let (store, credential) =
-        connect_to(config, storage.ok_or_else(|| Error::invalid("the request names no storage"))?).await?;
+        connect_to(config, storage.ok_or_else(|| Error::invalid("the request names no storage"))?, name).await?;
     match Repository::unchecked(Arc::clone(&store), name, &credential)? {
         Some(repository) => Ok(repository),
         None => Repository::reopen_with(store, name, &credential).await,
     }
 }
 
-async fn connect_to(config: &Config, storage: &v1::StorageSpec) -> Result<(Arc<dyn Store>, Credential)> {
+async fn connect_to(config: &Config, storage: &v1::StorageSpec, name: &str) -> Result<(Arc<dyn Store>, Credential)> {
     let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
     let (storage, key) = coffer_store::keyed::split(storage);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
-    Ok((coffer_store::open_nonblocking(&storage, &access).await?, credential))
+    let store = coffer_store::open_nonblocking(&storage, &access).await?;
+    Ok((coffer_store::metered::wrap(store, name, Activity::of_task(&storage.task_id)), credential))
 }
 
 /// Run file work on a blocking thread. A panic becomes a `Bug` error that starts with `what`.

@@ -15,8 +15,32 @@ use crate::scheduler::duty::Drivers;
 use crate::status::health::{Monitor, TabletScans};
 use crate::verify::tasks::Verifying;
 use crate::{archive, attachment, copy, drill, history, log, lost, notification};
-use coffer_fe_raft::duty::{self, Duties};
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::duty::{self, Duties, Duty, Plan};
+use coffer_stdx::Result;
+use coffer_stdx::retry::Policy;
 use coffer_stdx::shutdown::Shutdown;
+use coffer_store::requests::Activity;
+
+/// A duty whose storage requests count for an activity.
+#[derive(Clone)]
+struct Counted<D>(Activity, D);
+
+impl<D: Duty> Duty for Counted<D> {
+    type Key = D::Key;
+
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, D::Key>) {
+        self.1.plan(state, plan);
+    }
+
+    fn run(self, key: D::Key, planned_ms: u64) -> impl Future<Output = Result<()>> + Send + 'static {
+        self.0.scope(self.1.run(key, planned_ms))
+    }
+
+    fn backoff(key: &D::Key) -> Policy {
+        D::backoff(key)
+    }
+}
 
 pub(crate) async fn run(context: Context, shutdown: Shutdown, duties: impl Fn(&Context) -> Duties) {
     duty::run(&context.meta, &shutdown, &context.shared.flush_archives, || duties(&context)).await;
@@ -24,37 +48,40 @@ pub(crate) async fn run(context: Context, shutdown: Shutdown, duties: impl Fn(&C
 
 pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monitor) -> Duties {
     duties
-        .with(Drivers::of(context, |_, _| Some(BackingUp::default())))
-        .with(Drivers::of(context, |_, _| Some(Restoring::default())))
-        .with(Drivers::of(context, |_, _| Some(Verifying::default())))
-        .with(Drivers::of(context, Copying::of))
-        .with(Sweeps(context.clone()))
-        .with(Schedules(context.clone(), Role::Copy))
-        .with(copy::archive::ArchiveCopies(context.clone()))
-        .with(log::write::Batches(context.clone()))
-        .with(lost::detect::Watch(context.clone()))
-        .with(lost::set_aside::Listings(context.clone()))
-        .with(lost::automatic::Rebuilds(context.clone()))
-        .with(archive::Rounds { context: context.clone(), flushes: context.shared.flush_archives.subscribe() })
-        .with(archive::SnapshotRequests(context.clone()))
-        .with(archive::ends::Ends::new(context.clone()))
-        .with(TabletScans(context.clone(), monitor.clone()))
-        .with(audit::AfterEvents(context.clone()))
-        .with(audit::Bases { context: context.clone(), checked: Default::default() })
-        .with(Indexes(context.clone()))
+        .with(Counted(Activity::Backup, Drivers::of(context, |_, _| Some(BackingUp::default()))))
+        .with(Counted(Activity::Restore, Drivers::of(context, |_, _| Some(Restoring::default()))))
+        .with(Counted(Activity::Verify, Drivers::of(context, |_, _| Some(Verifying::default()))))
+        .with(Counted(Activity::Copy, Drivers::of(context, Copying::of)))
+        .with(Counted(Activity::Backup, Sweeps(context.clone())))
+        .with(Counted(Activity::Copy, Schedules(context.clone(), Role::Copy)))
+        .with(Counted(Activity::ArchiveCopy, copy::archive::ArchiveCopies(context.clone())))
+        .with(Counted(Activity::Log, log::write::Batches(context.clone())))
+        .with(Counted(Activity::Restore, lost::detect::Watch(context.clone())))
+        .with(Counted(Activity::Restore, lost::set_aside::Listings(context.clone())))
+        .with(Counted(Activity::Restore, lost::automatic::Rebuilds(context.clone())))
+        .with(Counted(
+            Activity::Archive,
+            archive::Rounds { context: context.clone(), flushes: context.shared.flush_archives.subscribe() },
+        ))
+        .with(Counted(Activity::Archive, archive::SnapshotRequests(context.clone())))
+        .with(Counted(Activity::Archive, archive::ends::Ends::new(context.clone())))
+        .with(Counted(Activity::Health, TabletScans(context.clone(), monitor.clone())))
+        .with(Counted(Activity::Audit, audit::AfterEvents(context.clone())))
+        .with(Counted(Activity::Audit, audit::Bases { context: context.clone(), checked: Default::default() }))
+        .with(Counted(Activity::Index, Indexes(context.clone())))
         .with(attachment::Detachments(context.clone()))
         .with(history::Journal(context.clone()))
         .with(notification::delivery::Deliveries(context.clone()))
-        .with(Transitions { context: context.clone(), monitor: monitor.clone(), checked: 0 })
+        .with(Counted(Activity::Health, Transitions { context: context.clone(), monitor: monitor.clone(), checked: 0 }))
 }
 
 pub(crate) fn schedules(duties: Duties, context: &Context) -> Duties {
-    duties.with(Schedules(context.clone(), Role::First))
+    duties.with(Counted(Activity::Backup, Schedules(context.clone(), Role::First)))
 }
 
 pub(crate) fn drills(duties: Duties, context: &Context, query: &drill::Query) -> Duties {
     let query = query.clone();
     duties
-        .with(Drivers::of(context, move |_, _| Some(Drilling::new(query.clone()))))
-        .with(drill::scheduled::ScheduledDrills(context.clone()))
+        .with(Counted(Activity::Drill, Drivers::of(context, move |_, _| Some(Drilling::new(query.clone())))))
+        .with(Counted(Activity::Drill, drill::scheduled::ScheduledDrills(context.clone())))
 }

@@ -12,12 +12,13 @@ use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
+use coffer_store::requests::Activity;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Timeout for one attempt to write or remove a lease or a snapshot's metadata.
+/// How long an attempt to write or remove a lease or a snapshot's metadata waits for the repository's next answer.
 const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Belongs to one job under one leader. Cheap to clone.
@@ -64,7 +65,9 @@ impl JobContext {
             // Pass the task number to choose the broker: it is unique within the job, so tasks spread over brokers.
             let spec = self.context.backends.storage_spec(state, &found, host, u64::from(part_of(key)))?;
             // Tag every broker request, including the backend's, with the job and task.
-            let spec = v1::StorageSpec { job_id: self.id.0, task_id: key.name_of(self.id), ..spec };
+            let prefix = if Activity::current() == Activity::Drill { "drill/" } else { "" };
+            let spec =
+                v1::StorageSpec { job_id: self.id.0, task_id: format!("{prefix}{}", key.name_of(self.id)), ..spec };
             Ok((spec, found.remote_name.clone()))
         })
     }
@@ -125,8 +128,8 @@ pub(crate) async fn with_timeout<T>(work: impl Future<Output = Result<T>>) -> Re
 
 pub(crate) async fn with_longer_timeout<T>(extra: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     let limit = REPOSITORY_TIMEOUT + extra;
-    let late = |_| Error::timeout(format!("the repository took longer than {} s", limit.as_secs()));
-    tokio::time::timeout(limit, work).await.map_err(late)?
+    let late = || Error::timeout(format!("the repository did not answer for {} s", limit.as_secs()));
+    coffer_stdx::progress::timeout(limit, work).await.ok_or_else(late)?
 }
 
 /// The number of an upload, download or check task; 0 for other tasks.

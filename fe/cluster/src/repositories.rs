@@ -1,8 +1,8 @@
 //! Opens the repositories of the catalog, for statements and for jobs.
 //!
 //! A statement never hangs on storage: each broker call fails after [`Timeouts::broker_call_ms`] with the broker's own
-//! error, and the whole operation after [`Timeouts::repository_ms`]. Errors name the repository, its location and
-//! endpoint, and the broker.
+//! error, and the whole operation after [`Timeouts::repository_ms`] without an answer. Errors name the repository, its
+//! location and endpoint, and the broker.
 
 use crate::backends::Backends;
 use crate::config::Config;
@@ -15,6 +15,7 @@ use coffer_proto::ids::JobId;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::Credential;
 use coffer_stdx::retry;
+use coffer_store::requests::Activity;
 use coffer_store::{LocalAccess, Store};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -161,7 +162,8 @@ impl<'a> Repositories<'a> {
         };
         spec.leader = Some(self.meta.mark()?);
         let access = LocalAccess { roots: self.config.local_roots.clone(), conf_dir: self.config.conf_dir.clone() };
-        protection::connect(&spec, &access).await
+        let (store, credential) = protection::connect(&spec, &access).await?;
+        Ok((coffer_store::metered::wrap(store, &record.remote_name, Activity::current()), credential))
     }
 }
 
@@ -174,7 +176,8 @@ impl<'a> Purpose<'a> {
     }
 }
 
-/// Runs `work` with the repository timeout. A timeout error includes the cause of the last failed attempt.
+/// Runs `work` with the repository timeout, which starts again at each answer from a repository. A timeout error
+/// includes the cause of the last failed attempt.
 pub async fn within<T>(what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     within_more(what, Duration::ZERO, work).await
 }
@@ -189,7 +192,7 @@ pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output
             limit.as_secs()
         ))
     };
-    retry::within(limit, late, work).await.map_err(numbered)
+    retry::unless_stalled(limit, late, work).await.map_err(numbered)
 }
 
 /// Gives a storage error the generic MySQL error number, so that a denied request is not reported as a missing

@@ -19,7 +19,7 @@ pub struct Timeouts {
     pub settle_ms: u64,
     /// How long a job may fail without progress before it counts as stalled.
     pub stall_ms: u64,
-    /// How long a statement waits for a repository.
+    /// How long a statement waits for a repository's next answer.
     pub repository_ms: u64,
     /// How long a statement waits for one call through a broker.
     pub broker_call_ms: u32,

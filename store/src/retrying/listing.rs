@@ -44,6 +44,8 @@ impl<T, F: Fn() -> BoxFuture<'static, Result<Entries<T>>>> Listing<T, F> {
                         self.made_progress = true;
                         return Ok(Some((entry, self)));
                     }
+                    // The caller does not see a repeated entry, but its deadline must.
+                    coffer_stdx::progress::report();
                 }
                 Err(error)
                     if !self.made_progress

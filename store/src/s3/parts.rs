@@ -8,7 +8,7 @@
 /// S3's maximum object size.
 pub(super) const MAX_OBJECT_BYTES: u64 = 5 << 40;
 /// The minimum part size, and the largest object stored by a single request.
-pub(super) const MIN_PART_BYTES: usize = 8 << 20;
+pub(crate) const MIN_PART_BYTES: usize = 8 << 20;
 /// The maximum part size. S3's own limit of 5 GiB is too much to buffer.
 const MAX_PART_BYTES: usize = 1 << 30;
 pub(super) const MAX_PARTS: u64 = 10_000;

@@ -52,7 +52,8 @@ impl RenewableClient {
                 {
                     is_first = false;
                 }
-                outcome => return outcome,
+                // One call of the store can take many requests, as deleting a folder does.
+                outcome => return outcome.inspect(|_| coffer_stdx::progress::report()),
             }
         }
     }

@@ -25,6 +25,7 @@ mod prune;
 mod recovery;
 mod recovery_points;
 mod repository;
+mod request_counts;
 mod rescue;
 mod restore_all;
 mod restore_options;

@@ -124,8 +124,9 @@ async fn request(
     tablets: Vec<v1::TabletSpan>,
 ) -> Result<v1::VersionsArchived> {
     let found = &state.backends[&backend];
+    let storage = context.backends.storage_spec(state, repository, &found.host, backend.0)?;
     let work = v1::ArchiveVersions {
-        storage: Some(context.backends.storage_spec(state, repository, &found.host, backend.0)?),
+        storage: Some(v1::StorageSpec { task_id: "archive".to_owned(), ..storage }),
         repository: repository.remote_name.clone(),
         segment: batch.record.segment.id.to_string(),
         tablets,

@@ -57,6 +57,8 @@ pub(crate) struct StallDetector {
     /// Whether the period has lasted or completed something. A first attempt can report bytes that are never stored.
     is_steady: bool,
     trouble: Option<Trouble>,
+    /// How long the storage must keep answering after an error before that counts as progress.
+    probation_ms: u64,
 }
 
 /// The task errors and faults since the last progress.
@@ -64,13 +66,23 @@ pub(crate) struct StallDetector {
 struct Trouble {
     first_ms: u64,
     last_ms: u64,
+    /// When the current series of answers from the storage began, and its latest answer. It follows the last error.
+    answers_ms: Option<(u64, u64)>,
     error: Error,
 }
 
 impl StallDetector {
     pub(crate) fn new(stall_ms: u64, now_ms: u64) -> StallDetector {
         let transfers = BTreeMap::new();
-        StallDetector { stall_ms, transfers, progress_ms: now_ms, streak_ms: None, is_steady: false, trouble: None }
+        StallDetector {
+            stall_ms,
+            transfers,
+            progress_ms: now_ms,
+            streak_ms: None,
+            is_steady: false,
+            trouble: None,
+            probation_ms: stall_ms / 2,
+        }
     }
 
     pub(crate) fn report(&mut self, key: Key, progress: &Progress, now_ms: u64) {
@@ -86,8 +98,24 @@ impl StallDetector {
         }
     }
 
+    /// Records that the storage answered a task on this frontend. An attempt that will fail gets answers too, so after
+    /// an error they count only once they have lasted, and twice as long each time.
+    pub(crate) fn answered(&mut self, now_ms: u64) {
+        if let Some(trouble) = &mut self.trouble {
+            let series = trouble.answers_ms.filter(|(_, last_ms)| now_ms < last_ms + self.stall_ms / 3);
+            let first_ms = series.map_or(now_ms, |(first_ms, _)| first_ms);
+            trouble.answers_ms = Some((first_ms, now_ms));
+            if now_ms.saturating_sub(first_ms) < self.probation_ms {
+                return;
+            }
+            self.probation_ms = self.probation_ms.saturating_mul(2);
+        }
+        self.progressed(now_ms);
+    }
+
     pub(crate) fn succeeded(&mut self, key: Key, now_ms: u64) {
         self.transfers.remove(&key);
+        self.probation_ms = self.stall_ms / 2;
         self.progressed(now_ms);
         // A new leader repeats these tasks, and they succeed without the repository.
         self.is_steady |= !matches!(key, Key::Snapshot(_) | Key::Unlink(_));
@@ -95,7 +123,7 @@ impl StallDetector {
 
     pub(crate) fn failed(&mut self, error: &Error, now_ms: u64) {
         let first_ms = self.trouble.as_ref().map_or(now_ms, |trouble| trouble.first_ms);
-        self.trouble = Some(Trouble { first_ms, last_ms: now_ms, error: error.clone() });
+        self.trouble = Some(Trouble { first_ms, last_ms: now_ms, answers_ms: None, error: error.clone() });
     }
 
     fn progressed(&mut self, now_ms: u64) {
@@ -236,5 +264,24 @@ mod tests {
         assert_eq!(verdict(&mut detector, 111), Verdict::Progressing);
         detector.succeeded(KEY, 300_000);
         assert_eq!(verdict(&mut detector, 300), Verdict::Progressing);
+    }
+
+    #[test]
+    fn answers_from_the_storage_are_progress_unless_every_attempt_fails() {
+        let stalled_seconds = |answers_until: u64, fails: fn(u64) -> bool| {
+            let mut detector = StallDetector::new(30_000, 0);
+            Vec::from_iter((1..=7_200).filter(|&second| {
+                if fails(second) {
+                    detector.failed(&Error::unavailable("down"), second * 1_000);
+                } else if second <= answers_until {
+                    detector.answered(second * 1_000);
+                }
+                matches!(detector.verdict(&Surroundings::default(), second * 1_000), Verdict::Stalled { .. })
+            }))
+        };
+        assert!(stalled_seconds(7_200, |second| second == 100).is_empty());
+        assert_eq!(stalled_seconds(4_000, |_| false), Vec::from_iter(4_045..=7_200));
+        assert_eq!(stalled_seconds(7_200, |second| second % 5 == 1), Vec::from_iter(31..=7_200));
+        assert!(stalled_seconds(7_200, |second| second % 50 == 1).ends_with(&Vec::from_iter(200..=7_200)));
     }
 }

@@ -28,6 +28,7 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::requests::Activity;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,9 @@ fn empty_memory() -> Memory {
 /// Runs a task. If it is denied access, it is retried provided that the credentials have changed meanwhile.
 async fn perform(kind: Arc<dyn JobKind>, job: JobContext, task: Task) -> Event {
     let (key, name, known) = (task.key, task.key.name_of(job.id), job.repository_properties());
-    let outcome = kind.perform(&job, task).instrument(tracing::error_span!("task", job = job.id.0, task = name)).await;
+    let work =
+        coffer_stdx::progress::observe(kind.perform(&job, task), || job.stall_detector().answered(job.clock.now_ms()));
+    let outcome = work.instrument(tracing::error_span!("task", job = job.id.0, task = name)).await;
     let outcome =
         outcome.map_err(|error| if job.repository_properties() == known { error } else { with_new_keys(error) });
     if let Err(error) = &outcome {
@@ -121,11 +124,12 @@ impl Driver {
     async fn run(mut self) {
         let (kind, job) = (Arc::clone(&self.kind), self.job.clone());
         kind.prepare(&job, &mut self.memory).await;
-        let _renewal = AbortOnDropHandle::new(tokio::spawn(keep_lease(Arc::clone(&kind), job.clone())));
+        let activity = Activity::current();
+        let _renewal = AbortOnDropHandle::new(tokio::spawn(activity.scope(keep_lease(Arc::clone(&kind), job.clone()))));
         let _watchdog = AbortOnDropHandle::new(tokio::spawn(watchdog::run(Arc::clone(&kind), job.clone())));
         let mut carrying = JoinSet::new();
         if self.memory.carried.is_tentative {
-            carrying.spawn(async move { kind.carried(&job).await });
+            carrying.spawn(activity.scope(async move { kind.carried(&job).await }));
         }
         let mut applied = self.job.context.meta.applied();
         let mut changes = self.job.context.backends.changes();
@@ -284,7 +288,8 @@ impl Driver {
                 Action::Start(task) => {
                     self.memory.started(&task);
                     let key = task.key;
-                    let handle = self.running.spawn(perform(Arc::clone(&self.kind), self.job.clone(), task));
+                    let work = perform(Arc::clone(&self.kind), self.job.clone(), task);
+                    let handle = self.running.spawn(Activity::current().scope(work));
                     self.keys.insert(handle.id(), key);
                     self.handles.insert(key, handle);
                 }

@@ -8,6 +8,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::JobId;
 use coffer_stdx::Result;
+use coffer_store::requests::Activity;
 use std::sync::Arc;
 
 type NewKind = dyn Fn(&Context, JobId) -> Option<Arc<dyn JobKind>> + Send + Sync;
@@ -40,6 +41,8 @@ impl Duty for Drivers {
 
     async fn run(self, id: JobId, _: u64) -> Result<()> {
         let Some(kind) = (self.new)(&self.context, id) else { return Ok(()) };
-        driver::drive(kind, JobContext::new(self.context, id)).await
+        let is_for_drill = self.context.meta.view(|state| state.job_summary(id).and_then(|job| job.parent).is_some());
+        let activity = if is_for_drill { Activity::Drill } else { Activity::current() };
+        activity.scope(driver::drive(kind, JobContext::new(self.context, id))).await
     }
 }

@@ -11,6 +11,7 @@ use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result, retry};
 use coffer_store::LocalAccess;
+use coffer_store::requests::Activity;
 use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -101,6 +102,7 @@ async fn check_repository(meta: &Meta, backends: &Backends, repository: &Reposit
         spec.patience_ms = u32::try_from(CHECK_TIMEOUT.as_millis()).unwrap_or(u32::MAX) / 2;
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
         let (store, credential) = crate::protection::connect(&spec, &access).await?;
+        let store = coffer_store::metered::wrap(store, &repository.remote_name, Activity::Health);
         let open = coffer_repo::Repository::open_with(store, &repository.remote_name, &credential).await?;
         // Jobs use the catalog's copy of the key, so a lost key object would otherwise go unnoticed until it is needed.
         open.check_keys().await?.into_iter().next().map_or(Ok(()), |(_, problem)| Err(problem))
