@@ -44,7 +44,7 @@ HEADLINES = {
     ),
     "fleet-databases": Headline(
         "Recovery of 1,000 tiny databases, on simulated S3 with 30 ms per request",
-        {"1,000 databases, RESTORE ALL DATABASES, time": "{}"},
+        {"restore-all from safe, time": "{}"},
     ),
     "protection": Headline(
         "Rate with encryption, against that without",

@@ -18,6 +18,7 @@ class Peak(NamedTuple):
     mib: float
     process: str
     during: str
+    limit_mib: int
 
 
 def peak(table: Table, row: Row) -> Peak | None:
@@ -29,7 +30,9 @@ def peak(table: Table, row: Row) -> Peak | None:
         process, during, size = found[1], "", found[2]
     else:
         return None
-    return Peak(float(size.split()[0]), NODE.sub(r"coffer-\1", process), LABEL.sub("", during))
+    stated = re.fullmatch(r"under (\d+) MiB", row.target)
+    limit_mib = int(stated[1]) if stated else MEMORY_LIMIT_MIB
+    return Peak(float(size.split()[0]), NODE.sub(r"coffer-\1", process), LABEL.sub("", during), limit_mib)
 
 
 def keep_highest(tables: list[Table]) -> None:
@@ -41,8 +44,9 @@ def keep_highest(tables: list[Table]) -> None:
     tables[:] = [table for table in tables if table.rows]
     if not tables or tables[-1].header != FIGURES:
         tables.append(Table(FIGURES))
-    mib, process, during = max(peaks)
+    mib, process, during, limit_mib = max(peaks)
     value = f"{mib:.0f} MiB, {process}" + (f" ({during})" if during else "")
-    # The page states the target once, so only a miss repeats it.
-    is_missed = mib >= MEMORY_LIMIT_MIB
-    tables[-1].rows.append(Row(["peak memory", value], f"under {MEMORY_LIMIT_MIB} MiB" if is_missed else "", is_missed))
+    # The page states the usual target once, so only a miss repeats it.
+    is_missed = mib >= limit_mib
+    target = f"under {limit_mib} MiB" if is_missed or limit_mib != MEMORY_LIMIT_MIB else ""
+    tables[-1].rows.append(Row(["peak memory", value], target, is_missed))

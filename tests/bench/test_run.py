@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import time
 import unittest
+from collections import Counter
 from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
@@ -16,9 +17,10 @@ import memory
 import pages
 import tables
 from headlines import HEADLINES
+from scenarios import bill
 from scenarios.report import MEMORY_LIMIT_MIB
 from scenarios.s3.api import texts
-from scenarios.s3.bucket import Object
+from scenarios.s3.bucket import Bucket, Object
 from scenarios.s3.log import Log
 from scenarios.s3.server import serve
 from sections import ALL
@@ -109,8 +111,8 @@ class Pages(unittest.TestCase):
         self.assertIn("| 15.1% | at most 15%, **missed** |", self.blocks()["million-tablets"])
 
     def test_headlines_have_enough_rounds(self) -> None:
-        # undo-loss repeats its loss 20 times instead.
-        for section in (section for section in ALL if section.name in HEADLINES.keys() - {"undo-loss"}):
+        # undo-loss repeats its loss 20 times instead, and the aged fleet recovers once from each repository.
+        for section in (section for section in ALL if section.name in HEADLINES.keys() - {"undo-loss", "fleet-databases"}):
             [rounds] = re.findall(r"--rounds (\d+)", section.command)
             self.assertGreaterEqual(int(rounds), 5 if section.name in ("hdfs", "s3-latency") else 3, section.name)
 
@@ -131,6 +133,10 @@ class Tables(unittest.TestCase):
         output = "memory of fe-1, filled: 197 MiB now, 235 MiB at most\nmemory of the backend: 99 MiB at most"
         self.assertEqual(convert(output, False), "- peak memory: 235 MiB, coffer-fe, filled")
 
+    def test_memory_keeps_a_target_of_its_own(self) -> None:
+        output = "peak memory of coffer-fe: 300 MiB, target under 512 MiB: met"
+        self.assertEqual(convert(output, False), "- peak memory: 300 MiB, coffer-fe (target: under 512 MiB)")
+
     def test_checks_are_left_out_unless_they_have_a_target(self) -> None:
         output = "rows checked: 5\nsnapshots retained: 8, target at most 7: MISSED\n"
         self.assertEqual(convert(output, False), "- snapshots retained: 8 (target: at most 7, **missed**)")
@@ -148,6 +154,20 @@ class Tables(unittest.TestCase):
         self.assertEqual(convert("running 1 test\n| time | 3 s |\ntest result: ok. 1 passed\n", False), expected)
         self.assertEqual(convert("     Running unittests a\n\nrunning 1 test\ntest a::b ... time: 3 s\nok\n", False), expected)
         self.assertEqual(convert("running 0 tests\n\ntest result: ok. 0 passed\n", False), "")
+
+
+class Bill(unittest.TestCase):
+    def test_a_month_counts_background_requests_once(self) -> None:
+        work = {
+            "steady": bill.Work(Counter({"PUT record": 600}), loaded_s=600, commits=60),
+            "run": bill.Work(Counter({"PUT record": 100, "LIST /": 7}), Counter(listed=2000), loaded_s=100),
+            "expiry": bill.Work(Counter({"PUT record": 200, "LIST /": 12}), Counter(listed=2000), loaded_s=200),
+            "health": bill.Work(Counter({"LIST /": 1})),
+            "drills": bill.Work(Counter({"GET pack": 40, "DELETE lease": 4}), drills=4),
+        }
+        total = sum(bill.month(work, 1, 360).values(), bill.Requests())
+        self.assertAlmostEqual(total.writes, (3600 + 7 + 2) * 720 + 5 * 30)
+        self.assertAlmostEqual(total.reads, 10 * 2 * 30 + 4 * 300 * 720)
 
 
 class SimulatedS3(unittest.TestCase):
@@ -176,6 +196,23 @@ class SimulatedS3(unittest.TestCase):
         self.assertEqual(self.listing({"prefix": "packs/", "delimiter": "/"}), folders)
         self.assertEqual(self.listing({"prefix": "packs/", "start-after": keys[1001]}), keys[1002:])
         self.assertEqual(self.log.counts, {"LIST-ALL packs/": 4, "LIST packs/": 2})
+
+    def test_listings_cross_split_and_emptied_chunks(self) -> None:
+        bucket, keys = Bucket(), [f"{folder}/{number:04}" for folder in "abc" for number in range(4500)]
+        bucket.put_all(Object(key, b"") for key in keys[::3])
+        for key in reversed(keys):
+            bucket.put(Object(key, b""))
+        for key in keys[4000:9000]:
+            bucket.delete(key)
+        self.assertEqual([one.key for one in bucket.below("")], keys[:4000] + keys[9000:])
+        self.assertEqual(bucket.page("", "/", "", 2), (["a/", "c/"], ""))
+
+    def test_omitted_objects_count_unless_they_fit_on_the_page(self) -> None:
+        self.server.bucket.put_all(Object(key, b"", omitted=600) for key in ("a/1", "b/1"))
+        self.listing({"prefix": "a/"})
+        self.listing({})
+        self.call("GET", "a/1")
+        self.assertEqual(self.server.api.omitted, {"listed": 1200, "read": 600})
 
     def test_objects_are_created_once_read_in_ranges_and_deleted(self) -> None:
         key, new = "p/__coffer_repository_r/__ss_a/__info_1", {"If-None-Match": "*"}

@@ -53,28 +53,31 @@ class Cluster:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.sessions: dict[int, Any] = {}
         self.peaks_mib: list[tuple[str, float]] = []
-        self.phase = ""
+        self.phase = self.first_frontend = ""
         # The number of statements so far that do more than read.
         self.changes = 0
 
     def start(self, backends: int, broker: bool, health_check: bool) -> None:
         (self.root / "secret").touch(mode=0o600)
         (self.root / "secret").write_text(secrets.token_hex(24))
-        self.spawn(
-            "fe",
-            mysql_listen=f"{HOST}:{self.mysql}",
-            meta_dir=self.root / "fe",
-            metadata_key_file=self.root / "metadata.key",
-            storage_high_watermark_usage_percent=100,
-            # Keeps the periodic health check out of the counted requests.
-            **({} if health_check else {"repository_check_s": 86_400}),
-        )
+        # A long interval keeps the periodic health check out of the counted requests.
+        self.first_frontend = self.spawn_frontend("fe", self.mysql, **({} if health_check else {"repository_check_s": 86_400}))
         nodes = [f'BACKEND "{self.spawn(f"be-{n}", data_dirs=[self.root / f"be-{n}"])}"' for n in range(backends)]
         nodes += [f'BROKER counter "{self.spawn("broker", metrics_public=True)}"'] if broker else []
         self.wait_for("the frontend", self.is_alive)
         for node in nodes:
             self.sql(f"ALTER SYSTEM ADD {node}")
         self.wait_for("all nodes", self.is_alive)
+
+    def spawn_frontend(self, node: str, mysql: int, **options: object) -> str:
+        return self.spawn(
+            node,
+            mysql_listen=f"{HOST}:{mysql}",
+            meta_dir=self.root / node,
+            metadata_key_file=self.root / "metadata.key",
+            storage_high_watermark_usage_percent=100,
+            **options,
+        )
 
     def attach(self, name: str = "safe") -> None:
         access = "BROKER counter" if "broker" in self.processes else "LOCAL"
@@ -217,18 +220,18 @@ class Cluster:
 class Site:
     """Gives out the directories and ports of one scenario, and collects the peak memory of its programs."""
 
-    def __init__(self, programs: Path, work: Path) -> None:
+    def __init__(self, programs: Path, work: Path, ports: range = PORTS) -> None:
         self.programs, self.work, self.timeout_s = programs, work, TIMEOUT_S
         self.peaks_mib: dict[str, float] = {}
-        self.ports, self.lock = itertools.cycle(PORTS), threading.Lock()
+        self.port_range, self.ports, self.lock = ports, itertools.cycle(ports), threading.Lock()
 
     def port(self) -> int:
         with self.lock:
-            for port in itertools.islice(self.ports, len(PORTS)):
+            for port in itertools.islice(self.ports, len(self.port_range)):
                 with socket.socket() as probe, contextlib.suppress(OSError):
                     probe.bind((HOST, port))
                     return port
-        raise OSError(f"no free port in {PORTS}")
+        raise OSError(f"no free port in {self.port_range}")
 
     @contextlib.contextmanager
     def repository(self) -> Iterator[Path]:

@@ -36,6 +36,7 @@ def parser(description: str | None, *numbers: tuple[str, int, str]) -> argparse.
     add("--bin", type=programs, default=str(TARGET / "release"), help="where the programs are")
     add("--dir", help="where the files of the run go, up to six times any --mib; removed at the end")
     add("--venv", type=Path, default=TARGET / "bench-clients", help="Python environment of its own; made when it is missing")
+    add("--ports", type=positive, nargs=2, metavar=("FIRST", "END"), help="the range of ports for the clusters")
     for name, default, meaning in numbers:
         add(f"--{name}", type=positive, default=default, help=f"{meaning} (default {default})")
     return options
@@ -59,11 +60,11 @@ def run(options: argparse.ArgumentParser, scenarios: Sequence[str]) -> None:
         options.error(f"no scenario {', '.join(unknown)}; choose from {', '.join(scenarios)}")
     enter_environment(args.venv.resolve())
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    from .cluster import Site
+    from .cluster import PORTS, Site
 
     for name in args.scenarios or scenarios:
         with tempfile.TemporaryDirectory(prefix="coffer-bench-", dir=args.dir) as work:
-            site = Site(args.bin, Path(work).resolve())
+            site = Site(args.bin, Path(work).resolve(), range(*args.ports) if args.ports else PORTS)
             importlib.import_module(f"scenarios.{name}").run(site, args)
         for program, mib in sorted(site.peaks_mib.items()):
             report.peak_memory(program, mib)

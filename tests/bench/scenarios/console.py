@@ -11,6 +11,7 @@ from .clones import clone
 from .cluster import HOST, Cluster, Site, require
 from .fleet import Fleet
 
+DATABASES = 1000
 MAX_ANSWER_S = 1
 CLONE_INTERVAL_S = 3600
 
@@ -42,7 +43,7 @@ class Browser:
 
 
 def run(site: Site, args: argparse.Namespace) -> None:
-    databases = max(args.databases)
+    databases = args.databases or DATABASES
     each = max(max(args.snapshots) // databases, 1)
     print(f"== console: time until a page is complete at its first and second visit, with {databases:,} databases, "
           f"{databases * each:,} snapshots and {args.delay} ms per request")

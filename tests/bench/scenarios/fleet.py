@@ -36,14 +36,9 @@ class Fleet:
         )
         self.cluster.wait_for_archive()
 
-    def run_schedule(self) -> None:
-        """Returns when the backups and their retention have ended."""
-        self.cluster.sql("RUN BACKUP SCHEDULE always")
-        self.cluster.wait_for_archive()
-
-    def restore_all(self, cluster: Cluster) -> None:
+    def restore_all(self, cluster: Cluster, repository: str) -> None:
         """Returns when every job has finished."""
-        plan = cluster.sql("RESTORE ALL DATABASES FROM safe")
+        plan = cluster.sql(f"RESTORE ALL DATABASES FROM {repository}")
         restored = sum((row["Action"], row["Type"]) == ("RESTORE", "DATABASE") for row in plan)
         require(restored == len(self.tables), f"RESTORE ALL DATABASES restores {restored} databases: {plan[-3:]}")
 

@@ -34,9 +34,9 @@ class Meter:
         """A new cluster without a repository."""
         return self.site.cluster(self.site.work / "unused", self.backends, attach=False, health_check=health_check)
 
-    def attach(self, cluster: Cluster) -> None:
+    def attach(self, cluster: Cluster, name: str = "safe") -> None:
         cluster.sql(
-            f'CREATE REPOSITORY safe WITH S3 ON LOCATION "s3://bench/fleet" PROPERTIES ("s3.endpoint" = "{self.server.endpoint}", '
+            f'CREATE REPOSITORY {name} WITH S3 ON LOCATION "s3://bench/fleet" PROPERTIES ("s3.endpoint" = "{self.server.endpoint}", '
             '"s3.region" = "us-east-1", "s3.access_key" = "unchecked", "s3.secret_key" = "unchecked", "use_path_style" = "true")'
         )
 

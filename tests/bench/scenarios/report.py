@@ -15,5 +15,5 @@ def at_most(name: str, value: float, limit: float, unit: str = "", digits: int =
     judged(name, f"{value:,.{digits}f}{unit}", f"at most {limit:g}{unit}", value <= limit)
 
 
-def peak_memory(process: str, mib: float) -> None:
-    judged(f"peak memory of {process}", f"{mib:.0f} MiB", f"under {MEMORY_LIMIT_MIB} MiB", mib < MEMORY_LIMIT_MIB)
+def peak_memory(process: str, mib: float, limit: int = MEMORY_LIMIT_MIB) -> None:
+    judged(f"peak memory of {process}", f"{mib:.0f} MiB", f"under {limit} MiB", mib < limit)

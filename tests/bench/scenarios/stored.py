@@ -2,7 +2,6 @@
 
 import json
 import re
-from collections import defaultdict
 from typing import Any
 
 import zstandard
@@ -11,6 +10,7 @@ from .cluster import require
 from .s3.bucket import Bucket, Object
 
 ROOT = "fleet/__coffer_repository_safe/"
+ROOTS = {"safe": ROOT, "offsite": "fleet/__coffer_repository_offsite/"}
 RECORD = re.compile(r"archive/[0-9a-f]{16}/records/\d+$")
 RECORD_MAGIC = b"CFRARCH\n"
 RECORD_HEADER_BYTES = 44
@@ -22,14 +22,6 @@ def infos(bucket: Bucket) -> list[dict[str, Any]]:
     """The infos of all snapshots but the global ones, oldest first."""
     found = (json.loads(one.body) for one in bucket.below(f"{ROOT}__ss_") if "/__info_" in one.key)
     return sorted((info for info in found if info["database"]), key=lambda info: info["backup_time_ms"])
-
-
-def labels(bucket: Bucket) -> dict[str, set[str]]:
-    """The labels of each database's snapshots."""
-    found = defaultdict(set)
-    for info in infos(bucket):
-        found[info["database"]].add(info["label"])
-    return found
 
 
 def records(bucket: Bucket) -> list[Object]:

@@ -6,6 +6,7 @@ import functools
 import itertools
 import re
 import time
+from collections import Counter
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import NamedTuple
@@ -67,10 +68,11 @@ def iso_time(seconds: int) -> str:
 def listed(entry: Object | str) -> str:
     if isinstance(entry, str):
         return f"<CommonPrefixes><Prefix>{escape(entry)}</Prefix></CommonPrefixes>"
-    return (
+    entry.listing_xml = entry.listing_xml or (
         f"<Contents><Key>{escape(entry.key)}</Key><LastModified>{iso_time(entry.modified_s)}</LastModified>"
         f"<ETag>{entry.etag}</ETag><Size>{len(entry.body)}</Size><StorageClass>STANDARD</StorageClass></Contents>"
     )
+    return entry.listing_xml
 
 
 class Api:
@@ -79,6 +81,8 @@ class Api:
         # The parts of each unfinished multipart upload, by number.
         self.uploads: dict[str, dict[int, bytes]] = {}
         self.upload_ids = itertools.count(1)
+        # How many omitted objects would have been "read", "listed" and "deleted" with those that represent them.
+        self.omitted: Counter[str] = Counter()
 
     def answer(self, request: Request) -> Response:
         """Answers 501 to whatever is not simulated."""
@@ -127,6 +131,9 @@ class Api:
         after = base64.urlsafe_b64decode(query.get("continuation-token", "")).decode() or query.get("start-after", "")
         limit = min(PAGE_KEYS, int(query.get("max-keys", PAGE_KEYS)))
         entries, last = self.bucket.page(query.get("prefix", ""), query.get("delimiter", ""), after, limit)
+        omitted = sum(entry.omitted for entry in entries if not isinstance(entry, str))
+        if after or len(entries) + omitted > limit:
+            self.omitted["listed"] += omitted
         content = f"<KeyCount>{len(entries)}</KeyCount><IsTruncated>{'true' if last else 'false'}</IsTruncated>"
         if last:
             content += f"<NextContinuationToken>{base64.urlsafe_b64encode(last.encode()).decode()}</NextContinuationToken>"
@@ -135,6 +142,7 @@ class Api:
     def get(self, request: Request) -> Response:
         if not (found := self.bucket.objects.get(request.key)):
             return error(HTTPStatus.NOT_FOUND, "NoSuchKey")
+        self.omitted["read"] += found.omitted
         headers = {"ETag": found.etag, "Last-Modified": email.utils.formatdate(found.modified_s, usegmt=True)}
         if not (wanted := re.fullmatch(r"bytes=(\d*)-(\d*)", request.headers.get("range", ""))):
             return Response(body=found.body, headers=headers)
@@ -163,7 +171,8 @@ class Api:
         if len(keys) > PAGE_KEYS:
             return error(HTTPStatus.BAD_REQUEST, "MalformedXML")
         for key in keys:
-            self.bucket.delete(key)
+            if old := self.bucket.delete(key):
+                self.omitted["deleted"] += old.omitted
         reported = [] if texts(body, "Quiet") == ["true"] else keys
         return document("DeleteResult", "".join(f"<Deleted><Key>{escape(key)}</Key></Deleted>" for key in reported))
 
