@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from . import meter, report, stored
 from .cluster import Site, require
 from .history.generate import CHECKS, SCHEDULE, generate, seed
-from .history.repositories import INDEX
+from .history.repositories import INDEX, LOG
 from .history.shape import Shape, by_runs
 from .meter import Meter
 from .s3.bucket import Bucket
@@ -69,7 +69,8 @@ def real_history(storage: Meter, shape: Shape) -> set[str]:
                 cluster.wait_for_archive()
             cluster.sql(f"RUN BACKUP SCHEDULE {SCHEDULE}")
             cluster.wait_for_archive()
-        cluster.wait_for("the indexes", lambda: all(storage.bucket.below(root + INDEX) for root in ROOTS.values()))
+        folders = [root + folder for root in ROOTS.values() for folder in (INDEX, LOG)]
+        cluster.wait_for("the indexes and logs", lambda: all(map(storage.bucket.below, folders)))
         storage.settle(cluster)
         return census(storage.bucket)
 

@@ -89,7 +89,7 @@ def start_restore(cluster: Cluster, repository: str, database: Database, age: in
     """Restores the time just after a generated record."""
     name, (at, _) = database.info["database"], database.point(age, number)
     cluster.sql("SET time_zone = '+00:00'")
-    cluster.sql(f'RESTORE DATABASE {name} FROM {repository} AS OF "{at}" PROPERTIES ("replication_num" = "1", "exact" = "true")')
+    cluster.sql(f'RESTORE DATABASE {name} FROM {repository} AS OF "{at}" PROPERTIES ("replication_num" = "1")')
 
 
 def wait_for_restore(cluster: Cluster, table: Table) -> None:

@@ -71,7 +71,7 @@ def write_log(out: Repositories, everything: list[Series]) -> None:
         run: list[Json] = [
             {"at_ms": one.time_ms(age), "database": one.info["database"], "label": one.label(age), **common} for one in everything
         ]
-        if age < out.shape.oldest:
+        if age < out.shape.oldest and not out.shape.is_legacy:
             run[0]["follows_ms"] = everything[-1].time_ms(age + 1)
         for side, (name, kind) in enumerate(zip(ROOTS, ("BACKUP", "COPY"))):
             for number, entry in enumerate(run, ID_OFFSET - (2 * age - side) * len(run)):
