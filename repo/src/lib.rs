@@ -51,6 +51,7 @@ pub use delete::prune::preview::SegmentExpiry;
 pub use delete::prune::{PruneItem, PruneReport};
 pub use delete::removal::Removed;
 pub use format::checksum::Checksum;
+pub use format::health::SnapshotHealth;
 pub use format::info::{
     Content, ManifestRef, MetaRef, Origin, PartitionSummary, RepositoryInfo, ScheduleTag, SnapshotInfo, TableSummary,
     Totals, ViewSummary,
@@ -68,7 +69,6 @@ pub use format::tally::{Loss, Run, Tally};
 pub use protect::lease::{Lease, NewSnapshot, Remover};
 pub use protect::lock_policy::LockCheck;
 pub use protect::object_lock::probe_object_lock;
-pub use read::health::SnapshotHealth;
 pub use read::places::repositories_at;
 pub use read::snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
 pub use repository::advice::PruneAdvice;

@@ -134,7 +134,9 @@ impl Store for Metered {
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
         self.count(Kind::Head, 1);
+        // A HEAD has no body that says who did not find the object, so a GET confirms it.
         answered(self.inner.stat(path).await)
+            .inspect_err(|error| self.count_extra(Kind::Get, (error.kind() == ErrorKind::NotFound).into()))
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {

@@ -8,6 +8,7 @@ use crate::job_context::{JobContext, gone, with_timeout};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::SnapshotId;
 use coffer_stdx::Result;
+use coffer_store::requests::Activity;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -57,7 +58,7 @@ impl JobLease {
             Err(_) => tracing::warn!(job = job.id.0, "releasing the job's lease timed out; retrying"),
         }
         job.context.shared.lease_attempts.record_unreleased(job.id, name.clone());
-        tokio::spawn(retry_release(job.clone(), repository, name));
+        tokio::spawn(Activity::current().scope(retry_release(job.clone(), repository, name)));
     }
 }
 

@@ -113,8 +113,12 @@ impl Repository {
     /// Writes a marker that describes the segment. Idempotent. Does nothing if the segment has expired.
     pub(super) async fn describe_at(&self, id: PackPrefix, path: String) -> Result<()> {
         let Some(found) = self.read_head(id, Source::Known).await? else { return self.check_there().await };
-        self.put_small(&path, to_json(&Described { segment: found.head, previous: found.previous })?).await?;
-        // A prune marks the segment as expired and then lists the markers, so one of the two deletes this marker.
+        self.put_small(
+            &path,
+            to_json(&Described { segment: SegmentHead::clone(&found.head), previous: found.previous })?,
+        )
+        .await?;
+        // A prune marks the segment as expired and then deletes its markers, so one of the two deletes this marker.
         if self.is_gone(id, Vec::new()).await? { self.delete(path, false).await } else { Ok(()) }
     }
 
@@ -137,7 +141,7 @@ impl Repository {
 
     /// Deletes the end markers and promise markers of these segments.
     pub(crate) async fn delete_markers(&self, ids: &[PackPrefix]) -> Result<()> {
-        let markers = Markers { promised: Some(self.promise_markers().await?), ..self.segment_markers().await? };
+        let markers = Markers { promised: Some(ids.iter().copied().collect()), ..self.segment_markers().await? };
         let paths = self.marker_paths(&markers, |id| ids.contains(id)).into_iter().map(|(_, path)| path).collect();
         self.delete_all(paths).await
     }

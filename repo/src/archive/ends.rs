@@ -10,6 +10,10 @@ use crate::repository::objects::concurrently;
 use crate::repository::shelf::Source;
 use coffer_stdx::Result;
 use futures::FutureExt;
+use std::collections::BTreeSet;
+
+/// Maximum promise markers that one prune adds, newest first. Release 0.3.0 wrote none.
+const MAX_ADDED_MARKERS: usize = 1_024;
 
 /// An absent segment without a marker, whose age does not explain that. It may have gone with a snapshot, or never have
 /// been copied here.
@@ -21,7 +25,7 @@ pub(crate) struct Hole<'a> {
 
 impl Repository {
     fn is_open(&self, one: &Segment) -> bool {
-        self.open_segments.iter().any(|(head, _)| head.id == one.head.id)
+        self.open_segments.contains_key(&one.head.id)
     }
 
     pub(crate) fn holes<'a>(&self, segments: &'a Segments) -> Vec<Hole<'a>> {
@@ -68,9 +72,19 @@ impl Repository {
 
     /// Writes the promise markers that are missing. A prune goes on without them, because the storage may be full.
     pub(crate) async fn add_promise_markers(&self, segments: &Segments) {
-        let promised = segments.readable.iter().filter(|one| one.head.is_promised).map(|one| one.head.id);
-        let unmarked =
-            promised.filter(|id| segments.markers.promised.as_ref().is_some_and(|all| !all.contains(id))).collect();
+        let series =
+            segments.by_schedule().filter(|series| series.last().is_some_and(|newest| newest.head.is_promised));
+        let covered = BTreeSet::from_iter(series.flatten().map(|one| one.head.id));
+        let promised = segments
+            .readable
+            .iter()
+            .rev()
+            .filter(|one| one.head.is_promised || covered.contains(&one.head.id))
+            .map(|one| one.head.id);
+        let unmarked = promised
+            .filter(|id| segments.markers.promised.as_ref().is_some_and(|all| !all.contains(id)))
+            .take(MAX_ADDED_MARKERS)
+            .collect();
         if let Err(error) =
             concurrently(unmarked, |id| self.describe_at(id, self.layout.promise_marker(id)).boxed()).await
         {

@@ -3,11 +3,12 @@
 //! A *segment* holds the numbered [`Record`]s after one backup. Each record names the one before it, also across
 //! segments, and an unbroken chain is a *timeline*. No snapshot references the archive.
 //!
-//! Modules, bottom to top: `ages`, `cuts` | `segment` | `ends`, `write`, `replay` | `located`, `reader`.
+//! Modules, bottom to top: `ages`, `cuts` | `segment` | `ends`, `listing`, `write`, `replay` | `located`, `reader`.
 
 mod ages;
 mod cuts;
 pub(crate) mod ends;
+pub(crate) mod listing;
 mod located;
 mod reader;
 pub(crate) mod replay;
@@ -17,4 +18,4 @@ mod write;
 pub use crate::format::record::{Change, Link, Record, SegmentHead};
 pub use located::{Ending, Located, RestorableRange};
 pub use reader::TabletReader;
-pub use replay::Point;
+pub use replay::{MAX_REPLAYED_ITEMS, Point};

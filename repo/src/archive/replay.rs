@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Maximum files and DELETEs that one restore takes from the archive: about 600 MB of memory.
-const MAX_ITEMS: u64 = 2_000_000;
+pub const MAX_REPLAYED_ITEMS: u64 = 2_000_000;
 const FIRST_LOADED_VERSION: u64 = 2;
 /// The table property that holds the next AUTO_INCREMENT id.
 const NEXT_ID: &str = "_next_id";
@@ -87,9 +87,9 @@ impl Replay {
         }
         record.changes.truncate(wanted);
         self.items = self.items.saturating_add(record.items());
-        if self.items > MAX_ITEMS {
+        if self.items > MAX_REPLAYED_ITEMS {
             return Err(Error::invalid(format!(
-                "the archive has over {MAX_ITEMS} files between the last snapshot and that time; choose an earlier time"
+                "the archive has over {MAX_REPLAYED_ITEMS} files between the last snapshot and that time; choose an earlier time"
             )));
         }
         self.point = Some(Point { record: link, at_ms: record.until_ms() });

@@ -1,24 +1,29 @@
 //! Lists the segments of the archive and reads their records.
 
 use super::cuts::Markers;
+use crate::format::checksum::Checksum;
 use crate::format::info::to_json;
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
 use crate::repository::Repository;
-use crate::repository::objects::{concurrently, if_present};
+use crate::repository::objects::{concurrently, if_present, read_many};
+use crate::repository::segment_cache::KnownSegments;
 use crate::repository::shelf::Source;
 use bytes::Bytes;
-use coffer_stdx::error::Damaged;
+use coffer_stdx::error::{Context, Damaged};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::TryStreamExt;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const MAX_DAMAGE_BYTES: u64 = 64 << 20;
 /// How many records are tried for a segment's head if record 0 is unreadable.
 const HEAD_ATTEMPTS: usize = 4;
+/// From this many on, unknown heads are read in a random order.
+const MIN_SHUFFLED_HEADS: usize = 1_000;
 /// Records read at once. A long segment has thousands of small ones, so a replay waits mostly for round trips.
 const PARALLEL_RECORDS: usize = 32;
 
@@ -27,7 +32,7 @@ pub(crate) type StoredRecord = (Record, Link, Bytes);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
-    pub(crate) head: SegmentHead,
+    pub(crate) head: Arc<SegmentHead>,
     /// The last record of the segment before this one.
     pub(crate) previous: Option<Link>,
     /// The highest record that a later segment, an end marker or this cluster knows of.
@@ -55,8 +60,8 @@ impl Segment {
         found
     }
 
-    pub(crate) fn new(head: SegmentHead, previous: Option<Link>) -> Segment {
-        Segment { head, previous, known_last: 0, is_closed: false, marked_end: None }
+    pub(crate) fn new(head: impl Into<Arc<SegmentHead>>, previous: Option<Link>) -> Segment {
+        Segment { head: head.into(), previous, known_last: 0, is_closed: false, marked_end: None }
     }
 }
 
@@ -100,6 +105,15 @@ impl Segments {
         all.into_values()
     }
 
+    /// The head of the newest segment of each database and schedule, which sets the retention period for all.
+    pub(crate) fn newest_heads(&mut self) -> impl Iterator<Item = &mut SegmentHead> {
+        let newest = BTreeSet::from_iter(self.by_schedule().filter_map(|series| Some(series.last()?.head.id)));
+        self.readable
+            .iter_mut()
+            .filter(move |one| newest.contains(&one.head.id))
+            .map(|one| Arc::make_mut(&mut one.head))
+    }
+
     /// The segments that `is_root` accepts, and all that follow them in a timeline.
     pub(crate) fn reachable(&self, is_root: impl Fn(&Segment) -> bool) -> BTreeSet<PackPrefix> {
         let mut found = BTreeSet::new();
@@ -134,7 +148,7 @@ impl Repository {
     /// Names the segments that this cluster is writing, with their last records. A lost end of the archive then counts
     /// as damage instead of an idle source, and PRUNE keeps these segments.
     pub fn with_open_segments(mut self, segments: Vec<(SegmentHead, Link)>) -> Repository {
-        self.open_segments = segments.into();
+        self.open_segments = Arc::new(segments.into_iter().map(|one| (one.0.id, one)).collect());
         self
     }
 
@@ -149,16 +163,20 @@ impl Repository {
     }
 
     pub(crate) async fn list_segments(&self, source: Source) -> Result<Segments> {
-        let folders = self.entries_in(&self.layout.archive(), false).await?;
-        let ids: Vec<PackPrefix> =
-            folders.iter().filter_map(|entry| entry.path().rsplit('/').next()?.parse().ok()).collect();
-        self.summary_cache.iter().for_each(|cache| cache.retain_segments(&ids.iter().copied().collect()));
-        let mut found = self.read_heads(ids.clone(), source).await?;
+        let (mut ids, mut folders) = (BTreeSet::<PackPrefix>::new(), Vec::new());
+        for entry in self.entries_in(&self.layout.archive(), false).await? {
+            match entry.path().rsplit('/').next().and_then(|name| name.parse().ok()) {
+                Some(id) => _ = ids.insert(id),
+                None => folders.push(entry),
+            }
+        }
+        self.known_segments(|known| known.retain(&ids));
+        let mut found = self.read_heads(&ids, source).await?;
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
         let has_cuts = has(self.layout.cuts());
         // If all folders are lost, a verification finds their markers, and its results create folders without a head.
         let may_have_markers = has_cuts
-            || matches!(source, Source::Storage)
+            || source <= Source::Known
             || found.values().any(|one| one.head.is_promised)
             || ids.iter().any(|id| !found.contains_key(id));
         let markers = if may_have_markers { self.markers_beside(&found, has_cuts).await? } else { Markers::default() };
@@ -194,10 +212,17 @@ impl Repository {
     }
 
     /// Also returns the segments that this cluster is writing, even if their records are lost.
-    async fn read_heads(&self, ids: Vec<PackPrefix>, source: Source) -> Result<BTreeMap<PackPrefix, Segment>> {
-        let heads = concurrently(ids, |id| self.read_head(id, source).boxed()).await?;
-        let mut found: BTreeMap<_, _> = heads.into_iter().flatten().map(|segment| (segment.head.id, segment)).collect();
-        for (head, last) in self.open_segments.iter() {
+    async fn read_heads(&self, ids: &BTreeSet<PackPrefix>, source: Source) -> Result<BTreeMap<PackPrefix, Segment>> {
+        let mut found = BTreeMap::from_iter(ids.iter().filter_map(|id| Some((*id, self.cached_head(*id, source)?))));
+        let mut unknown = Vec::from_iter(ids.iter().copied().filter(|id| !found.contains_key(id)));
+        if unknown.len() >= MIN_SHUFFLED_HEADS {
+            // Concurrent listings with a cold cache then find each other's reads there.
+            let salt = PackPrefix::random();
+            unknown.sort_by_cached_key(|id| Checksum::of(format!("{salt}{id}").as_bytes()));
+        }
+        let heads = read_many(unknown, |id| self.read_head(id, source).boxed()).await?;
+        found.extend(heads.into_iter().flatten().map(|segment| (segment.head.id, segment)));
+        for (head, last) in self.open_segments.values() {
             let lost = || Segment::new(head.clone(), None);
             found.entry(head.id).or_insert_with(lost).known_last = last.number;
         }
@@ -220,7 +245,9 @@ impl Repository {
             return Ok(());
         }
         let described = concurrently(absent, |(id, path)| self.read_marker(id, path).boxed()).await?;
-        let mut all = segments.clone();
+        let sources = BTreeSet::from_iter(described.iter().flatten().map(|one| one.segment.source()));
+        let related = segments.values().filter(|one| sources.contains(&one.head.source()));
+        let mut all = BTreeMap::from_iter(related.map(|one| (one.head.id, one.clone())));
         all.extend(
             described.into_iter().flatten().map(|one| (one.segment.id, Segment::new(one.segment, one.previous))),
         );
@@ -264,14 +291,36 @@ impl Repository {
         Ok(())
     }
 
-    pub(super) async fn read_head(&self, id: PackPrefix, source: Source) -> Result<Option<Segment>> {
-        let cache = self.summary_cache.as_ref();
-        if let Some((head, previous)) = cache.and_then(|cache| cache.head(id, source)) {
-            return Ok(Some(Segment::new(head, previous)));
+    /// `None` without a cache.
+    pub(crate) fn known_segments<T>(&self, look: impl FnOnce(&mut KnownSegments) -> T) -> Option<T> {
+        self.summary_cache.as_ref().map(|cache| cache.segments(look))
+    }
+
+    /// The segments in which this process has found damage that no verification has seen mended.
+    pub(crate) fn suspect_segments(&self) -> BTreeSet<PackPrefix> {
+        self.known_segments(|known| known.suspects.clone()).unwrap_or_default()
+    }
+
+    /// The segment with the link that its first record has.
+    pub(crate) fn cached_head(&self, id: PackPrefix, source: Source) -> Option<Segment> {
+        self.known_segments(|known| known.head(id, source))?.map(|head| Segment::new(Arc::clone(&head.0), head.1))
+    }
+
+    /// Caches the head of a first record that the storage has just delivered or accepted.
+    pub(crate) fn remember_head(&self, record: &Record) -> Option<Arc<SegmentHead>> {
+        let cache = self.summary_cache.as_ref().filter(|_| record.number == 0)?;
+        Some(cache.record_head(record.segment.clone(), record.previous, Source::Known))
+    }
+
+    pub(crate) async fn read_head(&self, id: PackPrefix, source: Source) -> Result<Option<Segment>> {
+        if let Some(known) = self.cached_head(id, source) {
+            return Ok(Some(known));
         }
         if let Ok((first, _)) = unless_outage(self.read_record(id, 0).await)? {
-            cache.inspect(|cache| cache.record_head((first.segment.clone(), first.previous), Source::Known));
-            return Ok(Some(Segment::new(first.segment, first.previous)));
+            return Ok(Some(Segment::new(
+                self.remember_head(&first).unwrap_or_else(|| first.segment.into()),
+                first.previous,
+            )));
         }
         for number in self.record_numbers(id).await?.into_iter().take(HEAD_ATTEMPTS) {
             if let Ok((other, _)) = unless_outage(self.read_record(id, number).await)? {
@@ -306,6 +355,9 @@ impl Repository {
                     if error.kind() == ErrorKind::NotSupported { Error::unavailable(error.message()) } else { error }
                 })
                 .and_then(|bytes| Ok((Record::decode(&bytes, &path)?, bytes)));
+        if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+            self.known_segments(|known| known.suspects.insert(segment));
+        }
         let ((record, link), bytes) = read.map_err(|error| error.with_damaged(Damaged::ArchiveRecord))?;
         if (link.segment, link.number) != (segment, number) {
             let text = format!("'{path}' holds record {} of segment {}", link.number, link.segment);
@@ -338,7 +390,9 @@ impl Repository {
 
     /// Whether a PRUNE has begun to delete the segment.
     pub(crate) async fn is_expired(&self, segment: PackPrefix) -> Result<bool> {
-        self.exists(&self.layout.segment_expiry(segment)).await
+        // S3 takes a second request to confirm that a `stat` has found nothing.
+        let path = self.layout.segment_expiry(segment);
+        Ok(if_present(self.raw.get(&path, None).await).context(|| format!("look for '{path}'"))?.is_some())
     }
 
     pub(crate) async fn segment_damage(&self, segment: PackPrefix) -> Result<Option<Damage>> {
@@ -350,6 +404,7 @@ impl Repository {
 
     pub(crate) async fn set_segment_damage(&self, segment: PackPrefix, damage: Option<&Damage>) -> Result<()> {
         let path = self.layout.segment_damage(segment);
+        self.known_segments(|known| known.suspects.extend(damage.map(|_| segment)));
         match damage {
             Some(damage) => self.put_small(&path, to_json(damage)?).await,
             None => self.delete(path, false).await,

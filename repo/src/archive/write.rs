@@ -5,7 +5,6 @@ use crate::format::layout::PackId;
 use crate::format::record::{Change, Link, Record};
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
-use crate::repository::shelf::Source;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes};
 use futures::FutureExt;
@@ -29,9 +28,7 @@ impl Repository {
             Err(error) if error.kind() == ErrorKind::Conflict => return Err(Error::unavailable(error.message())),
             Err(error) => return Err(error),
         };
-        if let Some(cache) = self.summary_cache.as_ref().filter(|_| stored.number == 0) {
-            cache.record_head((stored.segment.clone(), stored.previous), Source::Known);
-        }
+        self.remember_head(&stored);
         self.lock_record(&path, packs(&stored)?).await?;
         self.mark_if_promised(&stored).await?;
         Ok((stored, link))

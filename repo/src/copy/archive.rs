@@ -215,6 +215,34 @@ impl Archives<'_> {
         }
     }
 
+    /// See [`super::Copier::follow_closely`].
+    pub(super) async fn follow_closely(self, copied: Link, wanted: Link, mover: &dyn Mover) -> Result<bool> {
+        let (Archives { source, target }, done) = (self, &mut ArchiveEntry::default());
+        let is_near = |link: &Link| {
+            link.segment == copied.segment && (copied.number..=copied.number + UNLISTED_RECORDS).contains(&link.number)
+        };
+        let following = async {
+            let mut copy = SegmentCopy::after(source, target, copied);
+            if !(is_near(&wanted) || wanted.number <= UNLISTED_RECORDS) || !self.has_record(copied).await? {
+                return Ok(false);
+            }
+            if wanted.segment != copied.segment {
+                let first = source.read_stored_record(wanted.segment, 0).await?;
+                let Some(end) = first.0.previous.filter(is_near) else { return Ok(false) };
+                if end != copied {
+                    copy.run(end.number, mover, done).await?;
+                    target.delete(target.layout.cut_marker(end.segment), false).await?;
+                }
+                if copy.reached != Some(end) || target.is_expired(wanted.segment).await? {
+                    return Ok(false);
+                }
+                copy = SegmentCopy::begin(source, target, first, mover).await?;
+            }
+            copy.run(wanted.number, mover, done).await.map(|()| copy.reached == Some(wanted))
+        };
+        Ok(unless_transient(following.await)?.unwrap_or(false))
+    }
+
     async fn has_record(self, link: Link) -> Result<bool> {
         let read = unless_outage(self.target.read_record(link.segment, link.number).await)?;
         Ok(read.is_ok_and(|(_, found)| found == link))

@@ -30,6 +30,8 @@ struct Held {
     target: Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>,
     /// Whether `target` names such a snapshot.
     has_unfinished: bool,
+    /// The snapshots that the last round has confirmed.
+    finished: Vec<SnapshotId>,
 }
 
 impl Leases {
@@ -68,6 +70,7 @@ impl Leases {
         let mut held = self.held.lock().await;
         // Without a lease, a snapshot that was staged but not published would look as if it had lost its info.
         let (earlier, earlier_prefixes) = held.target.clone().unwrap_or_default();
+        let finished = std::mem::take(&mut held.finished);
         let look = |id: SnapshotId| {
             async move {
                 let objects = target.objects_of(&id).await?;
@@ -75,7 +78,11 @@ impl Leases {
             }
             .boxed()
         };
-        let found = concurrently(earlier.into_iter().filter(|id| !snapshots.contains(id)).collect(), look).await?;
+        let found = concurrently(
+            earlier.into_iter().filter(|id| !snapshots.contains(id) && !finished.contains(id)).collect(),
+            look,
+        )
+        .await?;
         let unfinished = Vec::from_iter(found.into_iter().flatten().take(MAX_UNFINISHED));
         held.has_unfinished = !unfinished.is_empty();
         let kept = if unfinished.is_empty() { BTreeSet::new() } else { earlier_prefixes };
@@ -87,6 +94,10 @@ impl Leases {
             return Err(Error::invalid("the source and the target are the same repository; choose another target"));
         }
         Ok(())
+    }
+
+    pub(super) async fn note_finished(&self, snapshots: Vec<SnapshotId>) {
+        self.held.lock().await.finished = snapshots;
     }
 
     /// Takes over the leases that another process has written for this copy.

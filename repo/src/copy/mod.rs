@@ -25,8 +25,8 @@ use crate::repository::Repository;
 use archive::Archives;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
-use round::Round;
-use std::collections::{BTreeSet, VecDeque};
+use round::{Queue, Round};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const RENEWALS_PER_LEASE: u32 = 6;
@@ -59,7 +59,7 @@ impl<'a> Copier<'a> {
         let ((mut queue, mut report), mut counted) = (self.select().await?, BTreeSet::new());
         while !queue.is_empty() {
             let mut round = Round::read(self.source, self.target, &mut queue).await?;
-            round.compare(&mut counted).boxed().await?;
+            round.compare(&mut counted, false).boxed().await?;
             report.entries.extend(round.into_entries());
         }
         if self.labels.is_none() {
@@ -80,8 +80,8 @@ impl<'a> Copier<'a> {
             for seconds in CONFLICT_WAITS {
                 let contested = report.entries.extract_if(.., |entry| entry.failed_with(ErrorKind::Conflict));
                 let queue = contested
-                    .map(|entry| SnapshotId::new(&entry.label, &entry.timestamp))
-                    .collect::<Result<VecDeque<_>>>()?;
+                    .map(|entry| Ok((SnapshotId::new(&entry.label, &entry.timestamp)?, None)))
+                    .collect::<Result<Queue>>()?;
                 if !queue.is_empty() {
                     tokio::time::sleep(Duration::from_secs(seconds)).await;
                     report.entries.extend(self.copy(queue, mover, leases).await?);
@@ -92,7 +92,7 @@ impl<'a> Copier<'a> {
         let renew = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(leases.duration_ms) / RENEWALS_PER_LEASE).await;
-                if let Err(error) = leases.renew(self.source, self.target).await {
+                if let Err(error) = coffer_stdx::progress::muted(leases.renew(self.source, self.target)).await {
                     tracing::warn!(%error, "cannot renew the lease of a copy");
                 }
             }
@@ -111,6 +111,12 @@ impl<'a> Copier<'a> {
     /// Returns false if no snapshot of the target leads to that record yet.
     pub async fn follow_archive(self, copied: Option<Link>, wanted: Link, mover: &dyn Mover) -> Result<bool> {
         self.archives().follow(copied, wanted, mover).boxed().await
+    }
+
+    /// Like [`Copier::follow_archive`], in the usual case that only a few records are missing. That takes no listing, so the
+    /// handles need not know the open segments. Returns false in any other case.
+    pub async fn follow_closely(self, copied: Link, wanted: Link, mover: &dyn Mover) -> Result<bool> {
+        self.archives().follow_closely(copied, wanted, mover).boxed().await
     }
 
     fn archives(self) -> Archives<'a> {
@@ -141,10 +147,10 @@ impl<'a> Copier<'a> {
     }
 
     /// The snapshots to copy, newest first, and a report of those that cannot be found.
-    async fn select(self) -> Result<(VecDeque<SnapshotId>, Report)> {
-        let (mut listed, strays) = match self.labels {
-            Some(labels) => (self.source.summaries(labels.to_vec()).await?, Vec::new()),
-            None => self.source.overview(None).await?,
+    async fn select(self) -> Result<(Queue, Report)> {
+        let ((mut listed, mut infos), strays) = match self.labels {
+            Some(labels) => (self.source.names_of(labels.to_vec()).await?, Vec::new()),
+            None => self.source.overview(None).await.map(|(listed, strays)| ((listed, BTreeMap::new()), strays))?,
         };
         self.source.check_there().await?;
         let mut report = Report::default();
@@ -162,31 +168,34 @@ impl<'a> Copier<'a> {
         }
         listed.sort_by(|a, b| b.entry.timestamp.cmp(&a.entry.timestamp));
         let ids = listed.iter().map(|one| SnapshotId::new(&one.entry.label, &one.entry.timestamp));
-        Ok((ids.collect::<Result<_>>()?, report))
+        let mut with_info = |id: SnapshotId| (id.clone(), infos.remove(&id).map(|(info, _)| info));
+        Ok((ids.map(|id| id.map(&mut with_info)).collect::<Result<_>>()?, report))
     }
 
-    async fn copy(self, mut queue: VecDeque<SnapshotId>, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
+    async fn copy(self, mut queue: Queue, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
         let (Copier { source, target, .. }, mut entries) = (self, Vec::new());
         while !queue.is_empty() {
-            let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).cloned().collect();
+            let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).map(|(id, _)| id.clone()).collect();
             leases.take_source(source, next.clone()).await;
             let mut round = Round::read(source, target, &mut queue).await?;
             leases.take_target(source, target, round.snapshots(), round.prefixes()).await?;
             if !target.exists(&target.layout.copy_probe()).await? {
                 target.put_small(&target.layout.copy_probe(), b"copies\n".to_vec()).await?;
             }
-            round.compare(&mut BTreeSet::new()).boxed().await?;
+            round.compare(&mut BTreeSet::new(), self.is_scheduled).boxed().await?;
             round.refuse_announced().boxed().await?;
             round.plan_locks(&leases.target_path(target)).boxed().await?;
             round.transfer(mover).boxed().await?;
             round.commit().boxed().await?;
+            leases.note_finished(round.snapshots()).await;
             entries.extend(round.into_entries());
-            let tried = Vec::from_iter(next.into_iter().filter(|id| !queue.contains(id)));
+            let is_queued = |id: &SnapshotId| queue.iter().any(|(queued, _)| queued == id);
+            let tried = Vec::from_iter(next.into_iter().filter(|id| !is_queued(id)));
             for (id, error) in self.bring_holds(&tried).boxed().await? {
                 let (label, timestamp) = (id.label().to_owned(), id.timestamp().to_owned());
                 match entries.iter_mut().find(|entry| entry.label == label && entry.timestamp == timestamp) {
                     Some(entry) => _ = entry.error.get_or_insert(error),
-                    None if queue.contains(&id) => {}
+                    None if is_queued(&id) => {}
                     None => entries.push(Entry {
                         label,
                         timestamp,

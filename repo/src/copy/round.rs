@@ -3,21 +3,31 @@
 use super::packs::{Mover, PackCopy};
 use super::report::Entry;
 use super::snapshot::{Snapshot, being_deleted};
-use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::pack::FOOTER_BYTES;
-use crate::read::health::{OBJECTS_DELETED, UNLOCKED};
+use crate::read::bulk_listing::Selection;
+use crate::read::health::{Health, OBJECTS_DELETED, UNLOCKED, Wanted};
+use crate::read::snapshots::without_guards;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
 use crate::verify::PackContents;
 use crate::write::references::References;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(super) const MAX_SNAPSHOTS: usize = 32;
 /// A round takes no further snapshot once its snapshots reference this many packs.
 const MAX_REFERENCES: usize = 500_000;
 const UNCONFIRMED: &str = "objects were being deleted when it was copied here; copy it again";
+
+/// Snapshots whose metadata is read or written at once.
+const SNAPSHOTS_AT_ONCE: usize = 8;
+
+/// The snapshots to copy, each with its only info in the source if that has been listed.
+pub(super) type Queue = VecDeque<(SnapshotId, Option<SnapshotObject>)>;
 
 pub(super) struct Round<'a> {
     source: &'a Repository,
@@ -34,20 +44,22 @@ pub(super) struct Round<'a> {
 
 impl<'a> Round<'a> {
     /// Reads the next snapshots of `queue`.
-    pub(super) async fn read(
-        source: &'a Repository,
-        target: &'a Repository,
-        queue: &mut VecDeque<SnapshotId>,
-    ) -> Result<Round<'a>> {
+    pub(super) async fn read(source: &'a Repository, target: &'a Repository, queue: &mut Queue) -> Result<Round<'a>> {
         let (members, failed, references, wanted, weakly_locked) = Default::default();
         let (mut round, mut count) = (Round { source, target, members, failed, references, wanted, weakly_locked }, 0);
-        while round.members.len() + round.failed.len() < MAX_SNAPSHOTS
-            && count < MAX_REFERENCES
-            && let Some(id) = queue.pop_front()
+        let next = Vec::from_iter(queue.iter().take(MAX_SNAPSHOTS).cloned());
+        let mut reads = stream::iter(next)
+            .map(|(id, info)| Snapshot::read(source, target, id, info).boxed())
+            .buffered(SNAPSHOTS_AT_ONCE)
+            .boxed();
+        let mut failures = Vec::new();
+        while count < MAX_REFERENCES
+            && let Some(read) = reads.next().await
+            && let Some((id, _)) = queue.pop_front()
         {
             let entry =
                 Entry { label: id.label().to_owned(), timestamp: id.timestamp().to_owned(), ..Entry::default() };
-            match Snapshot::read(source, target, id).boxed().await {
+            match unless_transient(read)? {
                 Ok(snapshot) => {
                     count += snapshot.references.packs.len();
                     round.references.include(&snapshot.references);
@@ -59,9 +71,14 @@ impl<'a> Round<'a> {
                     };
                     round.members.push((snapshot, entry));
                 }
-                Err(error) => round.fail(entry, error).await?,
+                Err(error) => failures.push((entry, error)),
             }
         }
+        drop(reads);
+        for (entry, error) in failures {
+            round.fail(entry, error).await?;
+        }
+
         Ok(round)
     }
 
@@ -124,23 +141,24 @@ impl<'a> Round<'a> {
     }
 
     /// Finds the packs to move. Those in `counted` are left out of the entries' sizes, and the others are added to it.
-    pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>) -> Result<()> {
+    /// With `uses_cache`, a pack that was compared in the last few days is only listed.
+    pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>, uses_cache: bool) -> Result<()> {
         let (source, target, jobs) = (self.source, self.target, self.references.jobs());
         let (offered, stored) = futures::try_join!(source.packs_of(&jobs), target.packs_of(&jobs))?;
-        let (source_health, target_health) = futures::try_join!(source.recorded_health(), target.recorded_health())?;
+        let (bad_here, bad_there) = futures::try_join!(source.damaged_packs(), target.damaged_packs())?;
         let size = |packs: &Packs, pack: &PackId| packs.get(pack).map_or(0, |stat| stat.bytes);
         let mut reused = Vec::new();
         for (pack, usage) in &self.references.packs {
-            let (bytes, is_known_bad) = (
-                size(&offered, pack),
-                source_health.packs.contains_key(pack) || target_health.packs.contains_key(pack),
-            );
+            let (bytes, is_known_bad) = (size(&offered, pack), bad_here.contains(pack) || bad_there.contains(pack));
             if is_known_bad || !usage.fits(bytes) || size(&stored, pack) != bytes {
                 self.wanted.insert(*pack, bytes);
             } else if self.members.iter().any(|(one, _)| !one.is_present && one.references.packs.contains_key(pack)) {
                 reused.push((*pack, bytes));
             }
         }
+        let (cache, offered, stored, begun_ms) =
+            (target.summary_cache.as_ref().filter(|_| uses_cache), &offered, &stored, now_ms());
+        reused.retain(|(pack, _)| !cache.is_some_and(|cache| cache.was_compared(*pack, offered[pack], stored[pack])));
         // A repair on either side may have left out blobs that no snapshot there needed. The footer hashes them all.
         let differs = |(pack, bytes): (PackId, u64)| {
             async move {
@@ -149,6 +167,9 @@ impl<'a> Round<'a> {
                 let (here, there) =
                     futures::join!(source.slice(&paths.0, footer.clone()), target.slice(&paths.1, footer));
                 let is_same = matches!((unless_transient(here)?, unless_transient(there)?), (Ok(a), Ok(b)) if a == b);
+                cache
+                    .filter(|_| is_same)
+                    .inspect(|cache| cache.record_comparison(pack, offered[&pack], stored[&pack], begun_ms));
                 Ok((!is_same).then_some((pack, bytes)))
             }
             .boxed()
@@ -213,7 +234,9 @@ impl<'a> Round<'a> {
     pub(super) async fn transfer(&mut self, mover: &dyn Mover) -> Result<()> {
         let (mut left, mut damaged) = (self.wanted.keys().copied().collect::<BTreeSet<_>>(), BTreeMap::new());
         while !left.is_empty() {
-            let infos: Vec<_> = self.members.iter().map(|(snapshot, _)| &snapshot.info).collect();
+            let users =
+                self.members.iter().filter(|(one, _)| one.references.packs.keys().any(|pack| left.contains(pack)));
+            let infos: Vec<_> = users.map(|(snapshot, _)| &snapshot.info).collect();
             let mut packs = Vec::new();
             for contents in self.source.expected_blobs(&infos, &left).boxed().await? {
                 left.remove(&contents.id);
@@ -239,23 +262,35 @@ impl<'a> Round<'a> {
 
     /// Writes and locks the metadata, and confirms it in the order that [`crate::protect::intent`] requires.
     pub(super) async fn commit(&mut self) -> Result<()> {
-        let (target, mut staged) = (self.target, Vec::new());
-        for (snapshot, _) in &self.members {
-            staged.push(unless_transient(snapshot.stage(self.source, target).boxed().await)?);
-        }
+        let staged = self
+            .each(|round, snapshot| snapshot.stage(round.source, round.target).map(unless_transient).boxed())
+            .await?;
         self.settle(staged).await?;
         let ready = self.check(false).await?;
         self.settle(ready).await?;
-        let mut published = Vec::new();
-        for (snapshot, _) in &self.members {
-            published.push(self.publish(snapshot).boxed().await?);
-        }
+        let published = self.each(|round, snapshot| round.publish(snapshot).boxed()).await?;
         let confirmed = self.check(true).await?;
         self.mark_doubtful(&published, &confirmed).boxed().await?;
         let results = published.into_iter().zip(confirmed).map(|(published, confirmed)| published.and(confirmed));
         let failures = self.take_failures(results.collect());
         self.failed.extend(failures.into_iter().map(|(entry, error)| Entry { error: Some(error), ..entry }));
         Ok(())
+    }
+
+    /// Takes a step for every member, and returns the results in their order.
+    fn each<'b>(
+        &'b self,
+        step: fn(&'b Self, &'b Snapshot) -> BoxFuture<'b, Result<Result<()>>>,
+    ) -> BoxFuture<'b, Result<Vec<Result<()>>>> {
+        // Two locks on one pack would race.
+        let share_packs =
+            self.members.iter().map(|(one, _)| one.references.packs.len()).sum::<usize>() > self.references.packs.len();
+        let at_once = if self.target.object_lock.is_some() && share_packs { 1 } else { SNAPSHOTS_AT_ONCE };
+        stream::iter(0..self.members.len())
+            .map(move |at| step(self, &self.members[at].0))
+            .buffered(at_once)
+            .try_collect()
+            .boxed()
     }
 
     /// Writes the info and locks the snapshot. The inner error is a refused lock, which concerns only this snapshot.
@@ -282,14 +317,11 @@ impl<'a> Round<'a> {
         let (target, mut results) = (self.target, Vec::new());
         let known = target.unusable_objects().await?;
         let stored = target.packs_of(&self.references.jobs()).await?;
-        for (snapshot, _) in &self.members {
-            results.push(snapshot.check(
-                target,
-                &known,
-                &stored,
-                &target.folder(snapshot.id.label()).await?,
-                is_published,
-            ));
+        let labels = Vec::from_iter(self.members.iter().map(|(one, _)| one.id.label().to_owned()));
+        for ((snapshot, _), folder) in
+            self.members.iter().zip(target.label_folders(&labels, Selection::Scattered).await?)
+        {
+            results.push(snapshot.check(target, &known, &stored, &without_guards(folder?.objects), is_published));
         }
         target.check_there().await.map(|()| results)
     }
@@ -297,7 +329,20 @@ impl<'a> Round<'a> {
     /// Lists a snapshot as damaged until a copy has confirmed and locked it. Its info stays, since another copy may have
     /// just done so.
     async fn mark_doubtful(&self, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<()> {
-        let (mut health, mut has_changed) = (self.target.recorded_health().await?, false);
+        let mut health = self.target.recorded_health(Wanted::Only(&self.snapshots().into_iter().collect())).await?;
+        if self.update(&mut health, published, confirmed).await? {
+            health = self.target.recorded_health(Wanted::All).await?;
+            self.update(&mut health, published, confirmed).await?;
+            self.target.write_health(&mut health).await?;
+        }
+        let mut markers = Vec::from_iter(self.members.iter().map(|(one, _)| self.target.unconfirmed_marker(&one.id)));
+        markers.retain(|path| health.unconfirmed.contains_key(path));
+        self.target.delete_all(markers).await
+    }
+
+    /// Returns whether it has changed `health`.
+    async fn update(&self, health: &mut Health, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<bool> {
+        let mut has_changed = false;
         for (at, (snapshot, _)) in self.members.iter().enumerate() {
             let mark = match &published[at] {
                 Err(_) if !self.target.has_info(&snapshot.id).await? => continue,
@@ -323,11 +368,7 @@ impl<'a> Round<'a> {
                 (*known, has_changed) = (mark, true);
             }
         }
-        if has_changed {
-            self.target.write_health(&mut health).await?;
-        }
-        let mut markers = Vec::from_iter(self.members.iter().map(|(one, _)| self.target.unconfirmed_marker(&one.id)));
-        markers.retain(|path| health.unconfirmed.contains_key(path));
-        self.target.delete_all(markers).await
+
+        Ok(has_changed)
     }
 }

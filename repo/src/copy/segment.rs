@@ -2,7 +2,7 @@
 
 use super::packs::{Mover, PackCopy};
 use super::report::ArchiveEntry;
-use crate::archive::segment::unless_outage;
+use crate::archive::segment::{StoredRecord, unless_outage};
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::pack::BlobEntry;
 use crate::format::record::{Link, Record};
@@ -61,6 +61,18 @@ impl<'a> SegmentCopy<'a> {
             stored: Packs::new(),
             intact_before: 0,
         }
+    }
+
+    /// Starts a segment with its first record.
+    pub(super) async fn begin(
+        source: &'a Repository,
+        target: &'a Repository,
+        first: StoredRecord,
+        mover: &dyn Mover,
+    ) -> Result<SegmentCopy<'a>> {
+        let (record, link, bytes) = first;
+        let mut copy = SegmentCopy { reached: None, ..SegmentCopy::after(source, target, link) };
+        copy.store(vec![Read { record, link, bytes }], mover, &mut ArchiveEntry::default()).await.map(|()| copy)
     }
 
     /// Finds where to continue. The copy starts over if the target may lack a pack or a lock, or has recorded damage.
@@ -144,6 +156,7 @@ impl<'a> SegmentCopy<'a> {
             if read.link.number >= self.intact_before || packs.iter().any(|pack| sizes.contains_key(pack)) {
                 done.records += u64::from(self.write(&read).await?);
                 self.target.lock_record(&self.target.layout.record(self.id, read.link.number), packs).await?;
+                self.target.remember_head(&read.record);
                 self.target.mark_if_promised(&read.record).await?;
             }
             self.reached = Some(read.link);

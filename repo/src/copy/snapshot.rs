@@ -27,6 +27,8 @@ pub(super) struct Snapshot {
     other_meta: Option<Bytes>,
     pub(super) references: References,
     pub(super) is_present: bool,
+    /// Whether its objects are written without looking for them first.
+    is_new: bool,
     /// Whether it is present with damaged metadata.
     pub(super) is_damaged: bool,
     /// Whether the target asks for Object Lock, and the snapshot lacks it or gets new objects.
@@ -36,15 +38,24 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) async fn read(source: &Repository, target: &Repository, id: SnapshotId) -> Result<Snapshot> {
-        let mut infos = source.objects_of(&id).await?;
+    /// `info` is its only info in the source, if that has been listed.
+    pub(super) async fn read(
+        source: &Repository,
+        target: &Repository,
+        id: SnapshotId,
+        info: Option<SnapshotObject>,
+    ) -> Result<Snapshot> {
+        let mut infos = if let Some(info) = info { vec![info] } else { source.objects_of(&id).await? };
         infos.retain(|found| found.kind == ObjectKind::Info);
         let [info] = &infos[..] else { return Err(Error::corrupt(format!("it has {} info files", infos.len()))) };
         let mut snapshot = Snapshot::load(source, id, info).await?;
         if snapshot.info.is_global() && !target.is_encrypted() {
             snapshot.remove_credentials(source).await?;
         }
-        for (found, _) in target.folder(snapshot.id.label()).await? {
+        let listed = target.listing(snapshot.id.label()).await?;
+        // Under Object Lock, writing what another copy has stored meanwhile would hide the locked version.
+        snapshot.is_new = listed.is_empty() && target.object_lock.is_none();
+        for (found, _) in listed {
             if found.kind == ObjectKind::Info && found != snapshot.info_object() {
                 snapshot = snapshot.variant_in(target, &found).await?;
             }
@@ -78,6 +89,7 @@ impl Snapshot {
             other_meta: None,
             references: References::default(),
             is_present: false,
+            is_new: false,
             is_damaged: false,
             needs_lock: false,
             replaces_weak_locks: false,
@@ -131,7 +143,7 @@ impl Snapshot {
 
     /// Writes the guard, and the parts and the meta unless the target has them intact.
     pub(super) async fn stage(&self, source: &Repository, target: &Repository) -> Result<()> {
-        target.put_guard(&self.id).await?;
+        if self.is_new { target.write_guard(&self.id).await } else { target.put_guard(&self.id).await }?;
         let parts = self.info.manifests.iter().map(|part| (part.name.clone(), part.bytes)).collect();
         concurrently(parts, |(name, bytes)| self.copy_object(source, target, name, bytes).boxed()).await?;
         match &self.other_meta {
@@ -167,7 +179,7 @@ impl Snapshot {
     async fn is_reusable(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {
         let path = target.layout.path_of(&self.id, object);
         let is_weak = self.replaces_weak_locks && target.governance_lock(&path).await?.is_some();
-        Ok(!is_weak && self.is_intact(target, object).await?)
+        Ok(!self.is_new && !is_weak && self.is_intact(target, object).await?)
     }
 
     pub(super) async fn is_unlocked(&self, target: &Repository) -> Result<bool> {

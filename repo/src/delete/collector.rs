@@ -18,7 +18,7 @@ use crate::format::stray::Stray;
 use crate::protect::lease::{FoundLease, Remover};
 use crate::read::census::TopLevel;
 use crate::repository::Repository;
-use crate::repository::objects::{PARALLEL, Stat, concurrently, unless_transient};
+use crate::repository::objects::{PARALLEL, Stat, concurrently, read_many, unless_transient};
 use crate::repository::shelf::Source;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{FutureExt, TryFutureExt};
@@ -162,7 +162,7 @@ impl<'a> Collector<'a> {
             }
             .boxed()
         };
-        for (key, root) in concurrently(new, read).await? {
+        for (key, root) in read_many(new, read).await? {
             if !root.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
                 self.roots.insert(key, root);
             }
@@ -235,7 +235,7 @@ impl<'a> Collector<'a> {
                 let mut packs = repository.packs_named_by(&key.0, &part, listed, source).await;
                 if let Some((stored, named)) = stored.zip(packs.as_ref().ok())
                     && repository.summary_cache.is_some()
-                    && !named.iter().all(|pack| stored.contains(pack))
+                    && !named.iter().all(|(pack, _)| stored.contains(pack))
                 {
                     packs = repository.packs_named_by(&key.0, &part, listed, Source::Storage).await;
                 }
@@ -247,9 +247,9 @@ impl<'a> Collector<'a> {
         for (key, part, packs) in read {
             match packs {
                 Ok(packs) => {
-                    packs.iter().for_each(|pack| garbage.keep_pack(pack));
+                    packs.iter().for_each(|(pack, _)| garbage.keep_pack(pack));
                     let is_whole =
-                        self.stored.as_ref().is_some_and(|stored| packs.iter().all(|pack| stored.contains(pack)));
+                        self.stored.as_ref().is_some_and(|stored| packs.iter().all(|(pack, _)| stored.contains(pack)));
                     self.whole_parts.extend(is_whole.then_some(part));
                 }
                 // The snapshot was dropped after the scan, so its unreadable part protects nothing.

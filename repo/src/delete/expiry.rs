@@ -120,6 +120,7 @@ impl Repository {
 
     /// Writes the marker of each open snapshot. Returns those for which the storage is too full.
     async fn mark_all(&self, batch: &mut Batch) -> Result<VecDeque<Expiring>> {
+        self.summary_cache.iter().for_each(|cache| batch.open.iter().for_each(|one| cache.record_marker(&one.marker)));
         let markers = batch.open.iter().map(|one| (one.marker_path.clone(), one.marker.clone())).collect();
         let put = |(path, bytes): (String, Vec<u8>)| async move { Ok(self.put_small(&path, bytes).await) }.boxed();
         let unmarked = batch.settle(concurrently(markers, put).await?).into_iter();

@@ -1,10 +1,11 @@
 //! A batch of the index, which says whose snapshots and segments a repository has, so that a reader can skip the others.
 
 use crate::format::checksum::Checksum;
-use crate::format::info::{Content, ScheduleTag, is_default};
-use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject};
+use crate::format::info::{Content, ScheduleTag, is_default, to_json};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::record::{Link, SegmentHead};
 use crate::format::summary::SnapshotSummary;
+use coffer_stdx::Result;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -46,7 +47,20 @@ pub(crate) struct IndexedSegment {
     pub(crate) previous: Option<Link>,
 }
 
+/// What a batch is about, which is enough to tell whether it is still needed.
+#[derive(Debug)]
+pub(crate) struct BatchKeys {
+    /// See [`IndexedSnapshot::key`].
+    pub(crate) snapshots: Vec<(Checksum, Checksum)>,
+    pub(crate) segments: Vec<PackPrefix>,
+}
+
 impl IndexedSnapshot {
+    /// The checksums of the info and of this entry.
+    pub(crate) fn key(&self) -> Result<(Checksum, Checksum)> {
+        Ok((self.info, Checksum::of(&to_json(self)?)))
+    }
+
     pub(crate) fn new(summary: SnapshotSummary, info: Checksum, info_bytes: u64) -> IndexedSnapshot {
         IndexedSnapshot {
             snapshot: summary.id,

@@ -20,6 +20,7 @@
 //!   __coffer_repository_.log/<day>/<ms>.<ms>.<b3>  a batch of the log
 //!   __coffer_repository_.index/<b3>                a batch of the index
 //!   __coffer_repository_.promised/<prefix>         says that the archive has had that segment
+//!   __coffer_repository_.verified/<b3>.<b3>        what a schedule's verification has found intact
 //! ```
 //!
 //! `<prefix>` is a random number per backup job. All of a job's packs, including any that a failed backend never
@@ -334,6 +335,7 @@ impl Layout {
             self.log(),
             self.index(),
             self.promised(),
+            self.baselines(),
         ];
         fixed.iter().any(|folder| folder == path)
     }
@@ -411,6 +413,11 @@ impl Layout {
     /// Named like [`Layout::log`], for the same reason.
     pub(crate) fn promised(&self) -> String {
         format!("{}/{ROOT_PREFIX}.promised", self.root)
+    }
+
+    /// Named like [`Layout::log`], for the same reason.
+    pub(crate) fn baselines(&self) -> String {
+        format!("{}/{ROOT_PREFIX}.verified", self.root)
     }
 
     pub(crate) fn promise_marker(&self, segment: PackPrefix) -> String {

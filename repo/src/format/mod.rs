@@ -2,6 +2,8 @@
 
 pub mod checksum;
 pub(crate) mod delta;
+pub(crate) mod fingerprint;
+pub(crate) mod health;
 pub(crate) mod index;
 pub mod info;
 pub(crate) mod kind;

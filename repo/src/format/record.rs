@@ -167,6 +167,9 @@ pub struct Record {
     /// By the id of a tablet that the first change brings.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) origins: BTreeMap<u64, Origin>,
+    /// The sum of [`Record::items`] over the segment's earlier records, if the writer has counted them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub earlier_items: Option<u64>,
     /// The rowsets and DELETEs that the changes added to each tablet.
     #[serde(skip)]
     pub tablets: Vec<TabletRecord>,
@@ -191,6 +194,7 @@ impl Record {
             changes: Vec::new(),
             next_ids: BTreeMap::new(),
             origins: BTreeMap::new(),
+            earlier_items: None,
             tablets: Vec::new(),
         }
     }

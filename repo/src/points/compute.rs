@@ -2,7 +2,7 @@
 
 use super::bases::{self, Base};
 use super::clock::{self, Dated, Dating};
-use super::model::{Leg, Mark, RecoveryPoint, Surveyed};
+use super::model::{DamageAfter, Leg, Mark, RecoveryPoint, Surveyed};
 use crate::archive::Ending;
 use crate::format::kind::Kind;
 use crate::format::layout::SnapshotId;
@@ -104,19 +104,22 @@ fn ranges(instants: &[RecoveryPoint], segments: &[Surveyed], trusted: &[RangeInc
     // By the index of a segment: `tails` has the range that reaches the segment's last record, and `damages` the known
     // damage on the way from the segment's snapshot to that record.
     let (mut tails, mut damages) = (BTreeMap::new(), BTreeMap::<usize, String>::new());
+    let mut items = vec![0u64; segments.len()];
     for (at, one) in segments.iter().enumerate() {
         let Some(base) = bases[at].map(|base| &segments[base].segment.head) else { continue };
         let snapshot = snapshots[&base.snapshot];
-        let inherited = match links[at].filter(|_| bases[at] != Some(at)) {
-            Some(before) => damages.get(&before).cloned(),
-            None => snapshot.damage.clone(),
+        let (inherited, earlier) = match links[at].filter(|_| bases[at] != Some(at)) {
+            Some(before) => (damages.get(&before).cloned(), items[before]),
+            None => (snapshot.damage.clone(), 0),
         };
+        items[at] = earlier.saturating_add(one.load.items);
+        let obstacle = one.first_obstacle(earlier);
         let damage_at = |ms: u64| {
-            inherited.clone().or_else(|| Some(one.damage.clone().filter(|own| ms > own.intact_until_ms)?.problem))
+            inherited.clone().or_else(|| Some(obstacle.clone().filter(|own| ms > own.intact_until_ms)?.problem))
         };
         damages.extend(damage_at(u64::MAX).map(|damage| (at, damage)));
         let mut tail: Option<usize> = links[at].and_then(|before| tails.remove(&before));
-        for period in periods(one, continued_at.get(&at).copied(), &trusted[at]) {
+        for period in periods(one, obstacle.as_ref(), continued_at.get(&at).copied(), &trusted[at]) {
             let (start_ms, end_ms) = period.into_inner();
             let piece = RecoveryPoint {
                 database: one.name_at(start_ms).to_owned(),
@@ -148,16 +151,16 @@ fn ranges(instants: &[RecoveryPoint], segments: &[Surveyed], trusted: &[RangeInc
 }
 
 /// Splits a segment wherever the name, the damage or the dating changes. The times that a clock jumped over are left out.
-fn periods(one: &Surveyed, continued_ms: Option<u64>, trusted: &RangeInclusive<u64>) -> Vec<RangeInclusive<u64>> {
+fn periods(
+    one: &Surveyed,
+    obstacle: Option<&DamageAfter>,
+    continued_ms: Option<u64>,
+    trusted: &RangeInclusive<u64>,
+) -> Vec<RangeInclusive<u64>> {
     let (first_ms, last_ms) = (one.segment.head.start_ms, one.last_change_ms().max(continued_ms.unwrap_or(0)));
     let after_trusted = trusted.end().saturating_add(1);
     let mut cuts = BTreeSet::from([first_ms, *trusted.start(), after_trusted]);
-    cuts.extend(
-        one.renames
-            .iter()
-            .map(|(ms, _)| *ms)
-            .chain(one.damage.as_ref().map(|own| own.intact_until_ms.saturating_add(1))),
-    );
+    cuts.extend(one.renames.iter().map(|(ms, _)| *ms).chain(obstacle.map(|own| own.intact_until_ms.saturating_add(1))));
     let starts = cuts.range(first_ms..=last_ms.max(first_ms)).copied();
     let ends = starts.clone().skip(1).map(|next| next - 1).chain([last_ms]);
     let without_jump = |(mut start_ms, mut end_ms): (u64, u64)| {

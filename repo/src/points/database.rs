@@ -24,9 +24,9 @@ pub struct RecoveryPoints {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct DatabasePoints {
-    points: Vec<RecoveryPoint>,
+    points: Arc<Vec<RecoveryPoint>>,
     /// In the order of the log.
-    pub(super) segments: Vec<Surveyed>,
+    pub(super) segments: Arc<Vec<Surveyed>>,
     /// The repository's segments without a readable record. Any of them may be this database's.
     pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
     /// Corrupt records that only a replay has found.
@@ -41,10 +41,10 @@ impl RecoveryPoints {
         RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), &Marks::new())
     }
 
-    /// `segments` are in the order of the log.
+    /// `segments` has those of each database, in the order of the log.
     pub(super) fn new<'a>(
         listed: impl IntoIterator<Item = &'a Listed>,
-        segments: Vec<Surveyed>,
+        segments: Vec<Vec<Surveyed>>,
         nameless: BTreeSet<PackPrefix>,
         marks: &Marks,
     ) -> RecoveryPoints {
@@ -52,11 +52,12 @@ impl RecoveryPoints {
         for mut point in listed.into_iter().filter_map(compute::instant) {
             point.corrected_ms =
                 marks.get(&Stored::Snapshot(point.snapshot.clone())).and_then(|mark| mark.ahead.or(mark.behind));
-            databases.entry((point.cluster_id.clone(), point.database_id)).or_default().points.push(point);
+            Arc::make_mut(&mut databases.entry((point.cluster_id.clone(), point.database_id)).or_default().points)
+                .push(point);
         }
-        for one in segments {
-            let head = &one.segment.head;
-            databases.entry((head.cluster_id.clone(), head.database_id)).or_default().segments.push(one);
+        for own in segments {
+            let Some(head) = own.first().map(|one| Arc::clone(&one.segment.head)) else { continue };
+            databases.entry((head.cluster_id.clone(), head.database_id)).or_default().segments = Arc::new(own);
         }
         for database in databases.values_mut() {
             database.nameless = Arc::clone(&nameless);
@@ -141,10 +142,11 @@ impl DatabasePoints {
     }
 
     pub(super) fn compute(&mut self) {
-        self.points.retain(|point| !point.is_range());
-        for point in self.points.iter_mut().filter(|point| point.damage.is_none()) {
+        let mut instants = Arc::unwrap_or_clone(std::mem::take(&mut self.points));
+        instants.retain(|point| !point.is_range());
+        for point in instants.iter_mut().filter(|point| point.damage.is_none()) {
             point.damage = self.unreadable_bases.get(&point.snapshot).cloned();
         }
-        self.points = compute::points(std::mem::take(&mut self.points), &self.segments);
+        self.points = Arc::new(compute::points(instants, &self.segments));
     }
 }

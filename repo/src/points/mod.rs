@@ -1,8 +1,7 @@
 //! Recovery points: what a repository can restore. `docs/design/recovery-points.md` gives the rules.
 //!
-//! Modules, bottom to top: `model`, `clock`, `bases` | `compute`, `expiry` | `database` | `misdated` | `survey`, `state` |
-//! `archives`, `compat`.
-//! Only the last five do I/O.
+//! Modules, bottom to top: `bases` | `model` | `clock` | `compute`, `expiry`, `route` | `database` | `misdated`, `segment` |
+//! `survey`, `state` | `archives`, `compat`. Only the last six do I/O.
 
 mod archives;
 mod bases;
@@ -13,6 +12,8 @@ mod database;
 mod expiry;
 mod misdated;
 mod model;
+mod route;
+mod segment;
 mod state;
 mod survey;
 

@@ -1,7 +1,8 @@
 //! A recovery point, and the facts about a segment from which ranges are computed.
 
-use crate::archive::Ending;
+use super::bases::Base;
 use crate::archive::segment::Segment;
+use crate::archive::{Ending, MAX_REPLAYED_ITEMS};
 use crate::format::info::ScheduleTag;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::summary::LostPartitions;
@@ -164,6 +165,25 @@ pub(super) struct DamageAfter {
     pub(super) problem: String,
 }
 
+/// The files and DELETEs that a replay takes from a segment.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Load {
+    pub(super) items: u64,
+    /// Release 0.3.0 did not count them, so they are estimated from the sizes of its records.
+    pub(super) is_estimate: bool,
+    /// Once all records have been read: the time of each one's first change, and the items up to its end.
+    pub(super) steps: Box<[(u64, u64)]>,
+}
+
+/// How much of a segment has been read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Read {
+    /// It is taken to be intact.
+    Nothing,
+    Ends,
+    All,
+}
+
 /// What is known about a segment without replaying it.
 #[derive(Debug, Clone)]
 pub(super) struct Surveyed {
@@ -180,9 +200,41 @@ pub(super) struct Surveyed {
     /// In order: the start and the last readable change. Near a clock step, also all changes between them.
     pub(super) times: Vec<u64>,
     pub(super) mark: Mark,
+    /// The state of its snapshot in the listing.
+    pub(super) base: Base,
+    pub(super) read: Read,
+    pub(super) load: Load,
 }
 
 impl Surveyed {
+    pub(super) fn unread(segment: Segment, is_open: bool, base: Base) -> Surveyed {
+        Surveyed {
+            records: segment.known_last.saturating_add(1),
+            times: vec![segment.head.start_ms],
+            segment,
+            is_open,
+            unreadable: None,
+            damage: None,
+            renames: Vec::new(),
+            mark: Mark::default(),
+            base,
+            read: Read::Nothing,
+            load: Load::default(),
+        }
+    }
+
+    /// The first damage, or the first change that a replay cannot reach after `earlier` items.
+    pub(super) fn first_obstacle(&self, earlier: u64) -> Option<DamageAfter> {
+        let beyond = self.load.steps.iter().find(|(_, items)| earlier.saturating_add(*items) > MAX_REPLAYED_ITEMS);
+        let limit = beyond.map(|(at_ms, _)| DamageAfter {
+            intact_until_ms: at_ms.saturating_sub(1),
+            problem: format!(
+                "a restore would take over {MAX_REPLAYED_ITEMS} files from the archive, which is its limit"
+            ),
+        });
+        self.damage.clone().into_iter().chain(limit).min()
+    }
+
     pub(super) fn last_change_ms(&self) -> u64 {
         self.times.last().copied().unwrap_or(self.segment.head.start_ms)
     }

@@ -11,6 +11,7 @@ use crate::repository::summary_cache::{MAX_REPLAYED_BYTES, SMALL_BYTES};
 use bytes::Bytes;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::StreamExt;
+use std::sync::Arc;
 
 impl Repository {
     /// The best point for `until_ms` that `accepts` takes and, if it is a range, the state at that time. A record that
@@ -33,6 +34,8 @@ impl Repository {
             if let Some(located) = self.replay(database, &point, leg, until_ms).await? {
                 return Ok(Some((point, Some(located))));
             }
+            Box::pin(self.survey_rest(Arc::make_mut(&mut database.segments))).await?;
+            database.compute();
         }
     }
 
@@ -176,7 +179,7 @@ pub(super) fn route(database: &DatabasePoints, leg: Leg) -> Result<(SnapshotId, 
 
 /// Ends a segment before record `number`. The records before it reach `reached_ms`.
 fn cut(database: &mut DatabasePoints, id: PackPrefix, number: u64, reached_ms: u64, error: &Error) {
-    for one in database.segments.iter_mut().filter(|one| one.segment.head.id == id) {
+    for one in Arc::make_mut(&mut database.segments).iter_mut().filter(|one| one.segment.head.id == id) {
         (one.records, one.unreadable) = (number, Some(error.to_string()));
         let end_ms = reached_ms.max(one.segment.head.start_ms);
         one.times.retain(|ms| *ms < end_ms);

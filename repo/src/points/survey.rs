@@ -1,21 +1,30 @@
 //! Reads the facts from which recovery points are computed. No data file is read, and few records.
 
+use super::bases::{self, Base};
 use super::database::RecoveryPoints;
 use super::misdated::Correction;
-use super::model::{DamageAfter, Mark, Marks, RecoveryPoint, Stored, Surveyed};
-use super::{bases, compute};
+use super::model::{Markers, Marks, Read, RecoveryPoint, Stored, Surveyed};
+use super::segment::renames_in;
+use super::{compute, route};
 use crate::archive::segment::{Segment, Segments, unless_outage};
-use crate::format::layout::PackPrefix;
-use crate::format::record::{Record, SegmentHead};
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::record::{Link, SegmentHead};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present};
-use crate::repository::summary_cache::Renames;
+use crate::repository::segment_cache::Renames;
+use crate::repository::shelf::Source;
 use crate::view;
 use crate::view::list::Listed;
 use coffer_stdx::Result;
+use coffer_stdx::simulation::is_planted;
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Databases that are surveyed at once, each with up to 32 requests.
+const DATABASES_AT_ONCE: usize = 8;
+/// How many segments [`Repository::points_leading_to`] tries for a snapshot.
+const MAX_STEPS_BACK: usize = 4;
 
 /// The databases whose points are wanted.
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +37,7 @@ pub enum Scope<'a> {
     /// Only the segments that start at the listed snapshots.
     Listed,
     /// Like [`Scope::Named`], for all databases of a listing's scope. Their segments of all times are read, because
-    /// later ones can show that earlier ones are misdated.
+    /// later ones can show that earlier ones are misdated, unless the scope has a [time](view::Scope::best_at).
     Of(&'a view::Scope),
 }
 
@@ -53,14 +62,18 @@ impl Repository {
     ) -> BoxFuture<'a, Result<RecoveryPoints>> {
         Box::pin(async move {
             let all = self.cached_segments().await?;
-            let mut surveyed = self.survey_segments(&all, listed, scope).await?;
-            let mut marks = if all.has_misdated { self.marks().await? } else { Marks::new() };
-            self.apply_marks(&mut surveyed, &marks).await?;
-            let points = |surveyed, marks: &Marks| RecoveryPoints::new(listed, surveyed, all.unreadable.clone(), marks);
-            let new = correction().map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
-            if !new.0.is_empty() {
+            let (mut marks, unreadable) =
+                (if all.has_misdated { self.marks().await? } else { Marks::new() }, all.unreadable.clone());
+            let best_at_ms = if let Scope::Of(scope) = scope { scope.best_at_ms } else { None };
+            let mut surveyed =
+                self.survey_databases(self.databases_in(all, listed, scope).await?, &marks, best_at_ms).await?;
+            let points = |surveyed, marks: &Marks| RecoveryPoints::new(listed, surveyed, unreadable.clone(), marks);
+            let mut new = Markers::default();
+            if correction().is_some() {
+                surveyed = self.survey_databases(surveyed, &marks, None).await?;
+                new = correction().map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
                 new.0.iter().for_each(|(one, mark)| marks.entry(one.clone()).or_default().add(*mark));
-                self.apply_marks(&mut surveyed, &marks).await?;
+                surveyed = self.survey_databases(surveyed, &marks, None).await?;
             }
             // An unmounted file system would look like the end of the archive.
             self.check_there().await?;
@@ -77,25 +90,124 @@ impl Repository {
         Ok(RecoveryPoints { new_markers, ..points(&marks) })
     }
 
-    /// The segments in `scope`, grouped by database.
-    async fn survey_segments(&self, all: &Segments, listed: &[Listed], scope: Scope<'_>) -> Result<Vec<Surveyed>> {
-        let mut renames = if all.has_renames { self.marked_renames().await? } else { RenamesBySegment::new() };
-        let is_wanted = selection(scope, listed, &all.readable, &renames);
-        let wanted = all.readable.iter().filter(|segment| is_wanted(&segment.head)).cloned().collect();
-        let surveyed = concurrently(wanted, |segment| self.survey_segment(segment).boxed()).await?;
-        let mut surveyed: Vec<Surveyed> = surveyed.into_iter().flatten().collect();
-        surveyed.iter_mut().for_each(|one| one.renames = renames.remove(&one.segment.head.id).unwrap_or_default());
-        surveyed.sort_by(|left, right| left.segment.head.source().cmp(&right.segment.head.source()));
-        Ok(surveyed)
+    /// The points that lead to the last records of these segments, from the nearest intact snapshot among the last few. It does
+    /// not list the archive, and knows nothing about earlier points, other names or wrong clocks.
+    pub fn points_leading_to(&self, ends: Vec<(SegmentHead, Link)>) -> BoxFuture<'_, Result<RecoveryPoints>> {
+        Box::pin(async move {
+            let mut next = Vec::from_iter(
+                ends.into_iter().map(|(head, last)| Segment { known_last: last.number, ..Segment::new(head, None) }),
+            );
+            let (mut listed, mut readable) = (Vec::new(), Vec::new());
+            for _ in 0..MAX_STEPS_BACK {
+                listed.extend(self.poll_snapshots(next.iter().map(|one| one.head.snapshot.clone()).collect()).await?);
+                let intact = &intact_snapshots(&listed);
+                let step = |mut one: Segment| {
+                    async move {
+                        if !intact.contains(&one.head.snapshot) {
+                            one.previous =
+                                self.read_head(one.head.id, Source::Known).await?.and_then(|found| found.previous);
+                        }
+                        let Some(link) = one.previous else { return Ok((one, None)) };
+                        let before = self.read_head(link.segment, Source::Known).await?;
+                        Ok((
+                            one,
+                            before.map(|found| Segment {
+                                known_last: link.number,
+                                is_closed: true,
+                                previous: None,
+                                ..found
+                            }),
+                        ))
+                    }
+                    .boxed()
+                };
+                for (one, before) in concurrently(std::mem::take(&mut next), step).await? {
+                    readable.push(one);
+                    next.extend(before);
+                }
+            }
+            readable.sort_by_key(|one| (one.head.job, one.head.start_ms));
+            let databases =
+                self.databases_in(Segments { readable, ..Segments::default() }, &listed, Scope::All).await?;
+            let surveyed = self.survey_databases(databases, &Marks::new(), None).await?;
+            self.check_there().await.map(|()| RecoveryPoints::new(&listed, surveyed, BTreeSet::new(), &Marks::new()))
+        })
     }
 
-    /// Gives each segment its mark, and then reads all records of the segments that need it.
-    async fn apply_marks(&self, surveyed: &mut [Surveyed], marks: &Marks) -> Result<()> {
-        for one in surveyed.iter_mut() {
-            one.mark = marks.get(&Stored::Segment(one.segment.head.id)).copied().unwrap_or_default();
+    /// The segments in `scope`, still unread, grouped by database.
+    async fn databases_in(&self, all: Segments, listed: &[Listed], scope: Scope<'_>) -> Result<Vec<Vec<Surveyed>>> {
+        let mut renames = if all.has_renames { self.marked_renames().await? } else { RenamesBySegment::new() };
+        let (is_wanted, intact) = (selection(scope, listed, &all.readable, &renames), intact_snapshots(listed));
+        let mut databases = BTreeMap::<_, Vec<&Segment>>::new();
+        all.readable
+            .iter()
+            .filter(|one| is_wanted(&one.head))
+            .for_each(|one| databases.entry(one.head.source()).or_default().push(one));
+        let mut unread = |one: &Segment| {
+            let base = if intact.contains(&one.head.snapshot) { Base::Intact } else { Base::Doubtful };
+            Surveyed {
+                renames: renames.remove(&one.head.id).unwrap_or_default(),
+                ..Surveyed::unread(one.clone(), self.open_segments.contains_key(&one.head.id), base)
+            }
+        };
+        Ok(databases.into_values().map(|own| own.into_iter().map(&mut unread).collect()).collect())
+    }
+
+    /// Gives each segment its mark, and reads what has not been read: everything, or what decides the best point for a time.
+    async fn survey_databases(
+        &self,
+        all: Vec<Vec<Surveyed>>,
+        marks: &Marks,
+        best_at_ms: Option<u64>,
+    ) -> Result<Vec<Vec<Surveyed>>> {
+        let survey = |mut own: Vec<Surveyed>| {
+            async move {
+                own.iter_mut().for_each(|one| {
+                    one.mark = marks.get(&Stored::Segment(one.segment.head.id)).copied().unwrap_or_default()
+                });
+                if let Some(at_ms) = best_at_ms {
+                    let (count, needed) = (
+                        own.len(),
+                        if is_planted("survey-reads-nothing") { BTreeSet::new() } else { route::needed(&own, at_ms) },
+                    );
+                    self.read_ends(&mut own, needed).await?;
+                    if own.len() == count && route::is_regular(&own) && self.in_need_of_scan(&own).is_empty() {
+                        return Ok(own);
+                    }
+                }
+                self.survey_rest(&mut own).await.map(|()| own)
+            }
+            .boxed()
+        };
+        stream::iter(all).map(survey).buffered(DATABASES_AT_ONCE).boxed().try_collect().await
+    }
+
+    /// Completes the survey of one database's segments.
+    pub(super) async fn survey_rest(&self, own: &mut Vec<Surveyed>) -> Result<()> {
+        self.read_ends(own, (0..own.len()).collect()).await?;
+        let mut due = self.in_need_of_scan(own);
+        loop {
+            due.extend(route::past_limit(own));
+            due.retain(|at| own[*at].read != Read::All);
+            if due.is_empty() {
+                return Ok(());
+            }
+            for at in &due {
+                self.scan_segment(&mut own[*at]).await?;
+            }
         }
-        for at in self.in_need_of_scan(surveyed) {
-            self.scan_segment(&mut surveyed[at]).await?;
+    }
+
+    /// Surveys the unread segments at these positions, and removes those that a prune has deleted.
+    async fn read_ends(&self, own: &mut Vec<Surveyed>, mut wanted: BTreeSet<usize>) -> Result<()> {
+        wanted.retain(|at| own[*at].read == Read::Nothing);
+        let unread = Vec::from_iter(wanted.iter().map(|at| own[*at].clone()));
+        let read = concurrently(unread, |one| self.survey_segment(one).boxed()).await?;
+        for (at, found) in wanted.into_iter().zip(read).rev() {
+            match found {
+                Some(found) => own[at] = found,
+                None => drop(own.remove(at)),
+            }
         }
         Ok(())
     }
@@ -135,69 +247,16 @@ impl Repository {
 
     /// The renames in a record; none if it is unreadable.
     async fn renames_of(&self, segment: PackPrefix, number: u64) -> Result<Renames> {
-        let cache = self.summary_cache.as_ref();
-        if let Some(known) = cache.and_then(|cache| cache.renames(segment, number)) {
+        if let Some(known) = self.known_segments(|known| known.renames.get(&(segment, number)).cloned()).flatten() {
             return Ok(known);
         }
         let Ok((record, _)) = unless_outage(self.read_record(segment, number).await)? else { return Ok(Vec::new()) };
         let found = renames_in(&record);
-        cache.inspect(|cache| cache.record_renames(segment, number, &found));
+        self.known_segments(|known| known.record_renames(segment, number, &found));
         Ok(found)
     }
 
-    /// `None` if a PRUNE has deleted the segment.
-    pub(super) async fn survey_segment(&self, segment: Segment) -> Result<Option<Surveyed>> {
-        let (id, start_ms) = (segment.head.id, segment.head.start_ms);
-        let numbers = self.record_numbers(id).await?;
-        // Records after the one that the next segment continues were written by a copy of the cluster.
-        let last = numbers.last().filter(|_| !segment.is_closed).copied().unwrap_or(0).max(segment.known_last);
-        let records = (0..=last).take_while(|number| numbers.contains(number)).count() as u64;
-        let mut one = Surveyed {
-            segment,
-            is_open: self.open_segments.iter().any(|(head, _)| head.id == id),
-            records,
-            unreadable: (records <= last).then(|| format!("'{}' is missing", self.layout.record(id, records))),
-            damage: None,
-            renames: Vec::new(),
-            mark: Mark::default(),
-            times: vec![start_ms],
-        };
-        if records > 1 {
-            self.end_of_record(&mut one, 0).await?;
-        }
-        if let Some(known) = self.segment_damage(id).await?.filter(|known| known.record < one.records) {
-            self.end_of_record(&mut one, known.record).await?;
-            one.damage = Some(DamageAfter {
-                intact_until_ms: self.end_of_records(&mut one, known.record).await?,
-                problem: known.problem,
-            });
-        }
-        let end_ms = self.end_of_records(&mut one, records).await?;
-        one.times.push(end_ms);
-        let is_pruned = one.unreadable.is_some() && !one.is_open && self.was_pruned(id, one.segment.marked_end).await?;
-        Ok((!is_pruned).then_some(one))
-    }
-
-    /// The time that the readable ones among the first `count` records reach.
-    async fn end_of_records(&self, one: &mut Surveyed, count: u64) -> Result<u64> {
-        for number in (0..count.min(one.records)).rev() {
-            if let Some(end_ms) = self.end_of_record(one, number).await? {
-                return Ok(end_ms);
-            }
-        }
-        Ok(one.segment.head.start_ms)
-    }
-
-    /// The time that a record reaches. If it is unreadable, the segment ends before it.
-    async fn end_of_record(&self, one: &mut Surveyed, number: u64) -> Result<Option<u64>> {
-        let read = unless_outage(self.read_record(one.segment.head.id, number).await)?;
-        if let Err(error) = &read {
-            (one.records, one.unreadable) = (number, Some(error.to_string()));
-        }
-        Ok(read.ok().map(|(record, _)| record.until_ms()))
-    }
-
-    /// The segments with a rename that no marker names, with a clock step, or with a pack that a job could not read.
+    /// Of one database, the segments with a rename that no marker names, with a clock step, or with a pack that a job could not read.
     fn in_need_of_scan(&self, all: &[Surveyed]) -> BTreeSet<usize> {
         let links = bases::predecessors(all.iter().map(|one| &one.segment)).into_iter().zip(all);
         let mut found: BTreeSet<usize> = links
@@ -205,47 +264,21 @@ impl Repository {
             .collect();
         let suspects: BTreeSet<_> =
             self.suspect_packs.iter().filter(|pack| pack.is_archived()).map(|pack| pack.prefix()).collect();
-        let mut indexes = 0..;
-        for database in all.chunk_by(|left, right| left.segment.head.source() == right.segment.head.source()) {
-            let steps = compute::date_segments(database).steps;
-            for (one, at) in database.iter().zip(&mut indexes) {
-                let has_step = steps.iter().any(|ms| (one.segment.head.start_ms..one.last_change_ms()).contains(ms));
-                found.extend((has_step || suspects.contains(&one.segment.head.id)).then_some(at));
-            }
+        let steps = compute::date_segments(all).steps;
+        for (at, one) in all.iter().enumerate() {
+            let has_step = steps.iter().any(|ms| (one.segment.head.start_ms..one.last_change_ms()).contains(ms));
+            found.extend((has_step || suspects.contains(&one.segment.head.id)).then_some(at));
         }
         found
     }
-
-    /// Completes the survey by reading every record.
-    async fn scan_segment(&self, one: &mut Surveyed) -> Result<()> {
-        let Some(last) = one.records.checked_sub(1) else { return Ok(()) };
-        let mut records = self.read_records(vec![(one.segment.head.id, last)]);
-        (one.records, one.renames) = (0, Vec::new());
-        one.times.truncate(1);
-        while let Some(read) = records.next().await {
-            let record = match unless_outage(read)? {
-                Ok((record, _)) => record,
-                Err(error) => {
-                    one.unreadable = Some(error.to_string());
-                    break;
-                }
-            };
-            let mut packs = record.tablets.iter().flat_map(|tablet| tablet.files()).flat_map(|file| file.pack_id());
-            if let Some(pack) = packs.find(|pack| self.suspect_packs.contains(pack)) {
-                let problem = format!("a job could not read '{}'", self.layout.pack(&pack));
-                let found = DamageAfter { intact_until_ms: one.last_change_ms(), problem };
-                one.damage = one.damage.take().into_iter().chain([found]).min();
-            }
-            one.records += 1;
-            one.renames.extend(renames_in(&record));
-            one.times.extend(record.changes.iter().map(|change| change.at_ms));
-        }
-        Ok(())
-    }
 }
 
-fn renames_in(record: &Record) -> Vec<(u64, String)> {
-    record.changes.iter().filter_map(|change| Some((change.at_ms, change.database.clone()?))).collect()
+fn intact_snapshots(listed: &[Listed]) -> BTreeSet<&SnapshotId> {
+    listed
+        .iter()
+        .filter(|one| one.health.damage().is_none())
+        .filter_map(|one| Some(&one.summary.as_ref()?.id))
+        .collect()
 }
 
 fn sources_named<'a>(
@@ -257,7 +290,7 @@ fn sources_named<'a>(
         scope.has_name(&head.database)
             || renames.get(&head.id).into_iter().flatten().any(|(_, new)| scope.has_name(new))
     };
-    segments.iter().map(|one| &one.head).filter(has_name).map(SegmentHead::source)
+    segments.iter().map(|one| &*one.head).filter(has_name).map(SegmentHead::source)
 }
 
 /// Tells whether a segment is in `scope`.
@@ -282,6 +315,8 @@ fn selection<'a>(
                     .filter(|one| scope.has_name(&one.database))
                     .map(|one| (one.cluster_id.as_str(), one.database_id)),
             );
+            let named = BTreeSet::from_iter(scope.sources.iter().map(|(cluster, id)| (cluster.as_str(), *id)));
+            sources.extend(segments.iter().map(|one| one.head.source()).filter(|source| named.contains(source)));
             Box::new(move |head| sources.contains(&head.source()))
         }
     }

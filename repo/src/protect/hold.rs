@@ -77,7 +77,7 @@ impl Repository {
 
     /// For each snapshot, an error if it may have a renamed or unreadable hold, or if it was renamed while on hold.
     pub(crate) async fn check_no_stray_holds(&self, snapshots: &[&SnapshotId]) -> Result<Vec<Result<()>>> {
-        let top = self.top_level().await?;
+        let top = self.root_folder().await?;
         let mut strays = self.possible_holds(&top).await?;
         let has_folder =
             |held: SnapshotId| top.labels.binary_search_by(|label| label.as_str().cmp(held.label())).is_ok();

@@ -6,7 +6,7 @@ use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
 use crate::format::info::{parse_json, to_json_within};
 use crate::format::layout::{ObjectKind, SnapshotId};
-use crate::read::health::{Health, NOT_LOCKED_YET, OBJECTS_DELETED, UNCONFIRMED_PREFIX};
+use crate::read::health::{Health, NOT_LOCKED_YET, OBJECTS_DELETED, UNCONFIRMED_PREFIX, Wanted};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::Result;
@@ -37,8 +37,12 @@ impl Repository {
 
     /// The recorded health, and what is wrong with unconfirmed snapshots.
     pub(crate) async fn health(&self) -> Result<Health> {
-        let mut health = self.recorded_health().await?;
-        let check = |path: String| async move { unless_transient(self.check_unconfirmed(&path).await) }.boxed();
+        self.health_of(Wanted::All).await
+    }
+
+    pub(crate) async fn health_of(&self, wanted: Wanted<'_>) -> Result<Health> {
+        let mut health = self.recorded_health(wanted).await?;
+        let check = |path: String| async move { unless_transient(self.check_unconfirmed(&path, wanted).await) }.boxed();
         let found = concurrently(Vec::from_iter(health.unconfirmed.keys().cloned()), check).await?;
         for ((path, written_ms), found) in health.unconfirmed.iter().zip(found) {
             if let Ok(Some((id, problem))) = found {
@@ -47,16 +51,21 @@ impl Repository {
                     *known = Some(problem.to_owned());
                     health.derived.insert(id, problem);
                 }
-            } else if coffer_stdx::time::now_ms().saturating_sub(*written_ms) > SETTLED_MS {
+            } else if matches!(wanted, Wanted::All)
+                && coffer_stdx::time::now_ms().saturating_sub(*written_ms) > SETTLED_MS
+            {
                 health.settled.push(path.clone());
             }
         }
         Ok(health)
     }
 
-    async fn check_unconfirmed(&self, path: &str) -> Result<Option<(SnapshotId, &'static str)>> {
+    async fn check_unconfirmed(&self, path: &str, wanted: Wanted<'_>) -> Result<Option<(SnapshotId, &'static str)>> {
         let Marker { snapshot, needs_lock, .. } =
             parse_json(&self.read_small(path, MAX_MARKER_BYTES).await?, path, FORMAT_VERSION)?;
+        if !wanted.has(&snapshot) {
+            return Ok(None);
+        }
         let is_broken = self.lacks_something(&snapshot).await?;
         // A drop deletes the info first, so look for that last.
         let objects = self.objects_of(&snapshot).await?;

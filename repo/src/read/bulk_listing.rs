@@ -50,8 +50,10 @@ impl Repository {
                 self.scan_labels(start, MAX_SMALL_OBJECTS).await?
             }
             Selection::Scattered if labels.len() >= MIN_SCATTERED_LABELS && !self.store.has_folders() => {
-                self.scan_labels(common_start(labels), MAX_SMALL_OBJECTS.min(labels.len() * MAX_ENTRIES_PER_LABEL))
-                    .await?
+                let (start, limit) =
+                    (common_start(labels), MAX_SMALL_OBJECTS.min(labels.len() * MAX_ENTRIES_PER_LABEL));
+                let is_too_long = self.summary_cache.as_ref().is_some_and(|cache| cache.object_count(start) > limit);
+                if is_too_long { None } else { self.scan_labels(start, limit).await? }
             }
             _ => None,
         };
@@ -69,15 +71,22 @@ impl Repository {
         if self.store.has_folders() && !self.may_be_mount_point() {
             return Ok(None);
         }
+        let note = |count, is_complete| {
+            self.summary_cache.iter().for_each(|cache| cache.record_object_count(start, count, is_complete))
+        };
         let start = self.layout.snapshot_folder(start);
         let scan = async {
             let (mut entries, mut found) = (self.store.scan(std::slice::from_ref(&start)).await?, ByLabel::new());
-            for _ in 0..=limit {
-                let Some(entry) = entries.try_next().await? else { return Ok(Some(found)) };
+            for count in 0..=limit {
+                let Some(entry) = entries.try_next().await? else {
+                    note(count, true);
+                    return Ok(Some(found));
+                };
                 if let Some(label) = self.layout.label_above(entry.path()) {
                     self.sort_into(found.entry(label.to_owned()).or_default(), entry);
                 }
             }
+            note(limit + 1, false);
             Ok(None)
         };
         let scanned: Result<Option<ByLabel>> = scan.await;

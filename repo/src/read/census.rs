@@ -27,6 +27,8 @@ pub(crate) struct TopLevel {
     pub(crate) has_index: bool,
     /// Whether the archive records a database's rename.
     pub(crate) has_renames: bool,
+    /// Whether a wrong clock is known to have dated something.
+    pub(crate) has_misdated: bool,
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +36,12 @@ pub(crate) struct LabelFolder {
     pub(crate) label: String,
     pub(crate) objects: Vec<(SnapshotObject, Stat)>,
     stray: Option<Stray>,
+}
+
+impl LabelFolder {
+    pub(crate) fn of(label: &str, objects: Vec<(SnapshotObject, Stat)>) -> LabelFolder {
+        LabelFolder { label: label.to_owned(), objects, stray: None }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -51,13 +59,14 @@ impl Repository {
             && let Ok(found) = unless_transient(self.entries_in(&self.layout.archive(), false).await)?
         {
             top.has_renames = found.iter().any(|entry| entry.path() == self.layout.renames());
+            top.has_misdated = found.iter().any(|entry| entry.path() == self.layout.misdated());
             top.foreign.splice(at..=at, self.foreign_in_archive(found));
         }
         Ok(top)
     }
 
     /// Like [`Repository::top_level`], but the archive counts as foreign.
-    pub(super) async fn root_folder(&self) -> Result<TopLevel> {
+    pub(crate) async fn root_folder(&self) -> Result<TopLevel> {
         let (layout, mut top) = (&self.layout, TopLevel::default());
         for entry in self.entries_in(layout.root(), false).await? {
             let label = layout.parse_snapshot_folder(entry.path());

@@ -5,14 +5,16 @@
 
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
-use crate::format::info::{is_default, parse_json, to_json_within};
+use crate::format::health::{Drilled, HealthRecord, PackDamage, SnapshotEntry, SnapshotHealth};
+use crate::format::info::{parse_json, to_json_within};
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
-use crate::format::pack::BlobEntry;
 use crate::repository::Repository;
-use crate::repository::objects::if_present;
+use crate::repository::objects::{Stat, concurrently, if_present};
+use crate::repository::summary_cache::KnownHealth;
 use coffer_stdx::{Error, ErrorKind, Result};
-use serde::{Deserialize, Serialize};
+use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The damage that a deleter records for a snapshot which lacks objects. A copy that passes its checks clears it.
 pub(crate) const OBJECTS_DELETED: &str = "objects that it needs have been deleted; copy it again, or take a new backup";
@@ -27,98 +29,9 @@ pub(crate) const LEFT_UNLOCKED: &str =
 /// How the names of the markers of `protect::unconfirmed` begin.
 pub(crate) const UNCONFIRMED_PREFIX: &str = "unconfirmed.";
 const MAX_RECORD_BYTES: u64 = 64 << 20;
-/// Per snapshot. The newest stay.
-const MAX_DRILLED_RANGES: usize = 64;
 const MAX_RECORDED_PACKS: usize = 100_000;
 /// Maximum read attempts when a concurrent writer replaces the records.
 const READ_ATTEMPTS: u32 = 8;
-
-/// The damage in one pack.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PackDamage {
-    /// The pack.
-    pub pack: PackId,
-    /// The first problem found.
-    pub problem: String,
-    /// Start and end offsets of the referenced blobs that are unreadable, in order. Empty if every snapshot still restores.
-    pub lost: Vec<(u64, u64)>,
-}
-
-impl PackDamage {
-    /// Whether this blob is unreadable.
-    pub fn loses(&self, blob: &BlobEntry) -> bool {
-        let next = self.lost.partition_point(|(_, end)| *end <= blob.offset);
-        self.lost.get(next).is_some_and(|(start, _)| *start < blob.offset.saturating_add(blob.length))
-    }
-
-    /// The damage outside `blobs`, which are in offset order; `None` if there is none.
-    pub(crate) fn outside(&self, blobs: &[BlobEntry]) -> Option<PackDamage> {
-        let mut lost = Vec::new();
-        for &(mut start, end) in &self.lost {
-            let first = blobs.partition_point(|blob| blob.offset.saturating_add(blob.length) <= start);
-            for blob in blobs[first..].iter().take_while(|blob| blob.offset < end) {
-                lost.extend((start < blob.offset).then_some((start, blob.offset)));
-                start = blob.offset.saturating_add(blob.length);
-            }
-            lost.extend((start < end).then_some((start, end)));
-        }
-        (!lost.is_empty()).then(|| PackDamage { pack: self.pack, problem: self.problem.clone(), lost })
-    }
-}
-
-/// The verification results of one snapshot. Times are milliseconds since 1970 UTC, or 0 for never.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SnapshotHealth {
-    /// When a verification of any kind last covered the snapshot.
-    pub checked_ms: u64,
-    /// Every byte of the snapshot has been read since this time.
-    pub verified_ms: u64,
-    /// Describes damage to the snapshot's `__info_`, `__meta_` or manifest parts.
-    #[serde(skip_serializing_if = "is_default")]
-    pub metadata_damage: Option<String>,
-    /// Describes damage to the snapshot's packs.
-    #[serde(skip_serializing_if = "is_default")]
-    pub data_damage: Option<String>,
-}
-
-impl SnapshotHealth {
-    /// The known damage, if any.
-    pub fn damage(&self) -> Option<&str> {
-        self.metadata_damage.as_deref().or(self.data_damage.as_deref())
-    }
-
-    fn merge(&mut self, other: SnapshotHealth) {
-        self.checked_ms = self.checked_ms.max(other.checked_ms);
-        self.verified_ms = self.verified_ms.max(other.verified_ms);
-        self.metadata_damage = self.metadata_damage.take().or(other.metadata_damage);
-        self.data_damage = self.data_damage.take().or(other.data_damage);
-    }
-}
-
-/// The partitions of a snapshot that passed drills have read: the first and last id of each range, and the time.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Drilled(Vec<(u64, u64, u64)>);
-
-impl Drilled {
-    /// `all` are the ids of the snapshot's partitions.
-    pub(crate) fn of(all: &BTreeSet<u64>, read: &BTreeSet<u64>, since_ms: u64) -> Drilled {
-        let all = Vec::from_iter(all.iter().copied());
-        let runs = all.split(|id| !read.contains(id));
-        Drilled(runs.filter_map(|run| Some((*run.first()?, *run.last()?, since_ms))).collect())
-    }
-
-    pub(crate) fn read_ms(&self, partition: u64) -> Option<u64> {
-        self.0.iter().filter(|(first, last, _)| (*first..=*last).contains(&partition)).map(|(.., ms)| *ms).max()
-    }
-
-    pub(crate) fn merge(&mut self, other: Drilled) {
-        self.0.extend(other.0);
-        self.0.sort_unstable_by_key(|(first, last, ms)| std::cmp::Reverse((*ms, *first, *last)));
-        self.0.dedup();
-        self.0.truncate(MAX_DRILLED_RANGES);
-    }
-}
 
 /// The verification results of a repository, merged from all its stored health records.
 #[derive(Debug, Default)]
@@ -141,25 +54,19 @@ pub(crate) struct Health {
     pub(crate) derived: BTreeMap<SnapshotId, &'static str>,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Record {
-    format: u32,
-    /// A random value that gives identical records from two writers different file names.
-    nonce: PackPrefix,
-    replaces: BTreeSet<Checksum>,
-    packs: Vec<PackDamage>,
-    snapshots: Vec<SnapshotEntry>,
+/// Which verification results a reader needs. The records are always listed anew.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted<'a> {
+    /// All, read from the storage.
+    All,
+    /// Those of all packs and of these snapshots. A record that was read in the last 15 minutes is not read again.
+    Only(&'a BTreeSet<SnapshotId>),
 }
 
-#[derive(Serialize, Deserialize)]
-struct SnapshotEntry {
-    snapshot: SnapshotId,
-    #[serde(flatten)]
-    health: SnapshotHealth,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    drilled: Option<Drilled>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    covered_ms: Option<u64>,
+impl Wanted<'_> {
+    pub(crate) fn has(self, id: &SnapshotId) -> bool {
+        if let Wanted::Only(ids) = self { ids.contains(id) } else { true }
+    }
 }
 
 impl Health {
@@ -169,24 +76,28 @@ impl Health {
     }
 
     /// Merges the stored records. `None` stands for a corrupt record.
-    fn of(records: BTreeMap<Checksum, Option<Record>>) -> Health {
+    fn of(records: BTreeMap<Checksum, Option<Arc<HealthRecord>>>, wanted: Wanted<'_>) -> Health {
         let replaced: BTreeSet<Checksum> =
             records.values().flatten().flat_map(|record| record.replaces.iter().copied()).collect();
         let (sources, corrupt) = records.keys().partition(|name| records[*name].is_some() || replaced.contains(*name));
         let mut health = Health { sources, corrupt, ..Health::default() };
         let current = records.into_iter().filter(|(name, _)| !replaced.contains(name));
         for record in current.filter_map(|(_, record)| record) {
-            health.packs.extend(record.packs.into_iter().map(|damage| (damage.pack, damage)));
-            for entry in record.snapshots {
+            health.packs.extend(record.packs.iter().map(|damage| (damage.pack, damage.clone())));
+            for entry in record.snapshots.iter().filter(|entry| wanted.has(&entry.snapshot)) {
                 if let Some(ms) = entry.covered_ms {
                     let known = health.covered_ms.entry(entry.snapshot.clone()).or_default();
                     *known = ms.max(*known);
                 }
-                if let Some(drilled) = entry.drilled {
+                if let Some(drilled) = entry.drilled.clone() {
                     health.drilled.entry(entry.snapshot.clone()).or_default().merge(drilled);
                 }
-                health.snapshots.entry(entry.snapshot).or_default().merge(entry.health);
+                health.snapshots.entry(entry.snapshot.clone()).or_default().merge(entry.health.clone());
             }
+        }
+        if matches!(wanted, Wanted::Only(_)) {
+            // A part of the results must never replace the whole.
+            health.sources.clear();
         }
         health
     }
@@ -202,7 +113,7 @@ impl Repository {
 
     /// Records that a snapshot's meta or manifest cannot be read, until a verification of the snapshot finds otherwise.
     pub async fn record_metadata_damage(&self, id: &SnapshotId, problem: &str) -> Result<()> {
-        let mut health = self.recorded_health().await?;
+        let mut health = self.recorded_health(Wanted::All).await?;
         let known = &mut health.snapshots.entry(id.clone()).or_default().metadata_damage;
         if known.replace(problem.to_owned()).is_some() { Ok(()) } else { self.write_health(&mut health).await }
     }
@@ -212,9 +123,13 @@ impl Repository {
         Some("a job could not read all of it; run REPAIR SNAPSHOT".to_owned())
     }
 
-    pub(crate) async fn recorded_health(&self) -> Result<Health> {
+    pub(crate) async fn damaged_packs(&self) -> Result<BTreeSet<PackId>> {
+        Ok(self.recorded_health(Wanted::Only(&BTreeSet::new())).await?.packs.into_keys().collect())
+    }
+
+    pub(crate) async fn recorded_health(&self, wanted: Wanted<'_>) -> Result<Health> {
         for _ in 0..READ_ATTEMPTS {
-            if let Some(mut health) = if_present(self.read_health().await)? {
+            if let Some(mut health) = if_present(self.read_health(wanted).await)? {
                 for &pack in self.suspect_packs.iter().filter(|pack| !pack.is_archived()) {
                     let problem = "a restore or verification could not read it".to_owned();
                     health.packs.entry(pack).or_insert(PackDamage { pack, problem, lost: vec![(0, u64::MAX)] });
@@ -225,28 +140,45 @@ impl Repository {
         Err(Error::unavailable("cannot read the verification results: they keep being replaced. Try again"))
     }
 
-    async fn read_health(&self) -> Result<Health> {
-        let (mut records, mut unconfirmed) = (BTreeMap::new(), BTreeMap::new());
+    async fn read_health(&self, wanted: Wanted<'_>) -> Result<Health> {
+        let (mut listed, mut unconfirmed) = (Vec::new(), BTreeMap::new());
         for object in self.list_small(&self.layout.health_records()).await? {
             if object.path.contains(UNCONFIRMED_PREFIX) {
                 unconfirmed.insert(object.path.clone(), object.modified_ms);
             }
             let name = object.path.rsplit('/').next().and_then(|name| name.parse::<Checksum>().ok());
-            let Some(name) = name.filter(|_| object.bytes <= MAX_RECORD_BYTES) else { continue };
-            match self.read_health_record(&object.path, name).await {
-                Ok(record) => drop(records.insert(name, Some(record))),
-                Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => return Err(error),
-                // An unreadable record must not block backups. The next verification reports it.
-                Err(error) => {
-                    tracing::warn!(%error, "ignoring unreadable verification results");
-                    records.extend((error.kind() == ErrorKind::Corrupt).then_some((name, None)));
+            listed.extend(
+                name.filter(|_| object.bytes <= MAX_RECORD_BYTES).map(|name| (name, Stat::from(&object), object.path)),
+            );
+        }
+        let cache = self.summary_cache.as_ref();
+        let known =
+            &cache.filter(|_| matches!(wanted, Wanted::Only(_))).map(|cache| cache.health()).unwrap_or_default();
+        let read = |(name, stat, path): (Checksum, Stat, String)| {
+            async move {
+                if let Some(found) = known.iter().find(|one| (one.name, one.stat) == (name, stat)) {
+                    return Ok(Some((name, Some(found.clone()))));
+                }
+                let read_ms = coffer_stdx::time::now_ms();
+                match self.read_health_record(&path, name).await {
+                    Ok(record) => Ok(Some((name, Some(KnownHealth { name, stat, read_ms, record: Arc::new(record) })))),
+                    Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => Err(error),
+                    // An unreadable record must not block backups. The next verification reports it.
+                    Err(error) => {
+                        tracing::warn!(%error, "ignoring unreadable verification results");
+                        Ok((error.kind() == ErrorKind::Corrupt).then_some((name, None)))
+                    }
                 }
             }
-        }
-        Ok(Health { unconfirmed, ..Health::of(records) })
+            .boxed()
+        };
+        let found = BTreeMap::from_iter(concurrently(listed, read).await?.into_iter().flatten());
+        cache.inspect(|cache| cache.record_health(found.values().flatten().cloned().collect()));
+        let records = found.into_iter().map(|(name, one)| (name, one.map(|one| one.record))).collect();
+        Ok(Health { unconfirmed, ..Health::of(records, wanted) })
     }
 
-    async fn read_health_record(&self, path: &str, name: Checksum) -> Result<Record> {
+    async fn read_health_record(&self, path: &str, name: Checksum) -> Result<HealthRecord> {
         let bytes = self.read_small(path, MAX_RECORD_BYTES).await?;
         if Checksum::of(&bytes) != name {
             return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
@@ -261,7 +193,7 @@ impl Repository {
             known.metadata_damage.take_if(|text| health.derived.get(id) == Some(&text.as_str()));
         }
         let snapshots = snapshots.into_iter();
-        let record = Record {
+        let record = HealthRecord {
             format: FORMAT_VERSION,
             nonce: PackPrefix::random(),
             replaces: health.sources.clone(),
@@ -288,26 +220,31 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::pack::BlobEntry;
 
-    fn record(replaces: &[Checksum], verified_ms: u64, damage: Option<&str>) -> Option<Record> {
+    fn record(replaces: &[Checksum], verified_ms: u64, damage: Option<&str>) -> Option<Arc<HealthRecord>> {
         let snapshot = SnapshotId::new("s", "2026-01-01-00-00-00").unwrap();
         let health = SnapshotHealth { verified_ms, data_damage: damage.map(str::to_owned), ..Default::default() };
-        Some(Record {
+        Some(Arc::new(HealthRecord {
             format: 1,
             nonce: PackPrefix::random(),
             replaces: replaces.iter().copied().collect(),
             packs: Vec::new(),
             snapshots: vec![SnapshotEntry { drilled: None, covered_ms: None, snapshot, health }],
-        })
+        }))
     }
 
     #[test]
     fn a_replaced_record_is_ignored_and_concurrent_ones_are_merged() {
         let [old, one, other] = [b"1", b"2", b"3"].map(|name| Checksum::of(name));
         let only = |health: Health| health.snapshots.into_values().next().unwrap();
-        let healed = only(Health::of([(old, record(&[], 1, Some("bad"))), (one, record(&[old], 2, None))].into()));
+        let healed =
+            only(Health::of([(old, record(&[], 1, Some("bad"))), (one, record(&[old], 2, None))].into(), Wanted::All));
         assert_eq!((healed.damage(), healed.verified_ms), (None, 2));
-        let raced = only(Health::of([(one, record(&[old], 3, None)), (other, record(&[old], 2, Some("bad")))].into()));
+        let raced = only(Health::of(
+            [(one, record(&[old], 3, None)), (other, record(&[old], 2, Some("bad")))].into(),
+            Wanted::All,
+        ));
         assert_eq!((raced.damage(), raced.verified_ms), (Some("bad"), 3));
     }
 

@@ -221,6 +221,6 @@ impl Repository {
     }
 }
 
-pub(super) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
+pub(crate) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
     listing.into_iter().filter(|(object, _)| !object.is_guard()).map(|(object, stat)| (object, stat.bytes)).collect()
 }

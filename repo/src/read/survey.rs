@@ -11,9 +11,7 @@ use crate::repository::Repository;
 use crate::repository::objects::{Stat, unless_transient};
 use crate::repository::shelf::Source;
 use crate::{FORMAT_VERSION, NEWEST_SNAPSHOT_VERSION};
-use coffer_stdx::error::Context;
 use coffer_stdx::{ErrorKind, Result};
-use coffer_store::read_all;
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
@@ -86,7 +84,11 @@ impl Repository {
         } else {
             let path = self.layout.snapshot_object(snapshot.label(), &object.name());
             let limit = if object.kind == ObjectKind::Meta { MAX_META_BYTES } else { MAX_INFO_BYTES };
-            read_all(&*self.store, &path, limit).await.context(|| format!("read '{path}'")).and_then(|bytes| {
+            let read = match self.summary_cache.as_ref().and_then(|cache| cache.take_marker(&object.checksum)) {
+                Some(written) => Ok(written),
+                None => self.read_small(&path, limit).await,
+            };
+            read.and_then(|bytes| {
                 if Checksum::of(&bytes) == object.checksum {
                     return evidence_of_json(snapshot, object.kind, &bytes, &path);
                 }

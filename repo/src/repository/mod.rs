@@ -13,6 +13,7 @@ pub(crate) mod advice;
 pub(crate) mod objects;
 pub(crate) mod parts;
 mod put;
+pub(crate) mod segment_cache;
 pub(crate) mod shelf;
 pub(crate) mod summary_cache;
 mod trial;
@@ -21,7 +22,7 @@ use crate::crypto::unlock::{Unlocked, not_encrypted, read_key, read_keys, unlock
 use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};
 use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
-use crate::format::layout::{Layout, ObjectKind, PackId};
+use crate::format::layout::{Layout, ObjectKind, PackId, PackPrefix};
 use crate::format::pack::{self, BlobEntry};
 use crate::format::record::{Link, SegmentHead};
 use coffer_stdx::error::{Context, Damaged};
@@ -81,7 +82,7 @@ pub struct Repository {
     /// See [`Repository::with_prune_advice`].
     pub(crate) prune_advice: Option<Arc<dyn advice::PruneAdvice>>,
     /// See [`Repository::with_open_segments`].
-    pub(crate) open_segments: Arc<[(SegmentHead, Link)]>,
+    pub(crate) open_segments: Arc<BTreeMap<PackPrefix, (SegmentHead, Link)>>,
 }
 
 /// What a folder's objects other than `__repo_info` reveal about its encryption.

@@ -15,12 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Requests in flight per operation.
 pub(crate) const PARALLEL: usize = 16;
+/// The same for small objects, of which an old repository has hundreds of thousands.
+pub(crate) const PARALLEL_SMALL: usize = 64;
 /// Maximum entries in any folder except the pack folders.
 pub(crate) const MAX_SMALL_OBJECTS: usize = 1_000_000;
 /// One listing of all packs replaces one listing per job if there are at most this many packs per requested job.
 const PACKS_PER_LISTING: usize = 500;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stat {
     pub(crate) bytes: u64,
     pub(crate) modified_ms: u64,
@@ -55,6 +57,14 @@ pub(crate) fn concurrently<'a, I: Send + 'a, T: Send + 'a>(
     request: impl Fn(I) -> BoxFuture<'a, Result<T>> + Send + 'a,
 ) -> BoxFuture<'a, Result<Vec<T>>> {
     stream::iter(items).map(request).buffered(PARALLEL).try_collect().boxed()
+}
+
+/// Like [`concurrently`], [`PARALLEL_SMALL`] at a time.
+pub(crate) fn read_many<'a, I: Send + 'a, T: Send + 'a>(
+    items: Vec<I>,
+    request: impl Fn(I) -> BoxFuture<'a, Result<T>> + Send + 'a,
+) -> BoxFuture<'a, Result<Vec<T>>> {
+    stream::iter(items).map(request).buffered(PARALLEL_SMALL).try_collect().boxed()
 }
 
 impl Repository {
@@ -148,6 +158,12 @@ impl Repository {
     }
 
     async fn delete_group(&self, paths: &[String]) -> Result<()> {
+        if let Some(cache) = &self.summary_cache {
+            for path in paths.iter().filter(|path| self.layout.label_above(path).is_some()) {
+                cache.forget_info(path);
+                cache.forget_part(path);
+            }
+        }
         match paths {
             [path] => self.delete(path.clone(), false).await,
             _ => self.store.delete_many(paths).await.context(|| format!("delete '{}' and others", paths[0])),

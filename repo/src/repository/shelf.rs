@@ -2,12 +2,15 @@
 
 use super::objects::Stat;
 use crate::format::checksum::Checksum;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
-/// How long a read counts as recent, and an unused entry keeps its place on a full shelf.
-const RECENT_MS: u64 = 15 * 60_000;
+/// How long a read counts as recent.
+pub(super) const RECENT_MS: u64 = 15 * 60_000;
 /// A read counts as known for one to seven days. The time depends on the object, which spreads the rereading.
 const KNOWN_MS: [u64; 2] = [86_400_000, 7 * 86_400_000];
+/// How long an unused entry keeps its place. A full shelf must not evict what the next daily run needs.
+const UNUSED_MS: u64 = 26 * 3_600_000;
 /// Minimum interval between two searches for unused entries.
 const SWEEP_INTERVAL_MS: u64 = 60_000;
 
@@ -70,8 +73,8 @@ impl<V: Clone> Shelf<V> {
             Some(read_ms) if !shows_later_writes(slot.stat, read_ms) => return self.remove(key),
             _ => self.remove(key),
         }
-        if self.bytes + slot.bytes > self.max_bytes && slot.used_ms.abs_diff(self.swept_ms) >= SWEEP_INTERVAL_MS {
-            self.slots.retain(|_, other| other.used_ms.abs_diff(slot.used_ms) < RECENT_MS);
+        if slot.used_ms.abs_diff(self.swept_ms) >= SWEEP_INTERVAL_MS {
+            self.slots.retain(|_, other| other.used_ms.abs_diff(slot.used_ms) < UNUSED_MS);
             (self.bytes, self.swept_ms) = (self.slots.values().map(|other| other.bytes).sum(), slot.used_ms);
         }
         if self.bytes + slot.bytes <= self.max_bytes {
@@ -82,6 +85,32 @@ impl<V: Clone> Shelf<V> {
 
     pub(super) fn remove(&mut self, key: Key) {
         self.bytes -= self.slots.remove(&key).map_or(0, |slot| slot.bytes);
+    }
+}
+
+/// One copy of each distinct list, for as long as something uses it.
+pub(super) struct Shared<T> {
+    lists: BTreeSet<Arc<[T]>>,
+    bytes: usize,
+    max_bytes: usize,
+    swept_ms: u64,
+}
+
+impl<T: Ord> Shared<T> {
+    pub(super) fn new(max_bytes: usize) -> Shared<T> {
+        Shared { lists: BTreeSet::new(), bytes: 0, max_bytes, swept_ms: 0 }
+    }
+
+    /// The copy to use; `None` if the list is new and does not fit.
+    pub(super) fn share(&mut self, list: Arc<[T]>, now_ms: u64) -> Option<Arc<[T]>> {
+        if now_ms.abs_diff(self.swept_ms) >= SWEEP_INTERVAL_MS {
+            self.lists.retain(|other| Arc::strong_count(other) > 1);
+            (self.bytes, self.swept_ms) = (self.lists.iter().map(|other| size_of_val(&**other)).sum(), now_ms);
+        }
+        if self.bytes + size_of_val(&*list) <= self.max_bytes && self.lists.insert(Arc::clone(&list)) {
+            self.bytes += size_of_val(&*list);
+        }
+        self.lists.get(&list).cloned()
     }
 }
 
@@ -134,12 +163,22 @@ mod tests {
 
     #[test]
     fn a_full_shelf_gives_up_only_unused_entries() {
-        let (mut shelf, later) = (Shelf::new(20), NOW + RECENT_MS);
+        let (mut shelf, later) = (Shelf::new(20), NOW + UNUSED_MS);
         (0..3).for_each(|number| shelf.put(key(number), slot(Some(NOW), NOW)));
+        shelf.put(key(2), slot(Some(NOW), NOW + 4 * RECENT_MS));
         assert!(shelf.get(key(2), STAT, Source::Known, NOW).is_none());
-        assert!(shelf.get(key(1), STAT, Source::Known, later).is_some());
+        assert!(shelf.get(key(1), STAT, Source::Index, later).is_some());
         shelf.put(key(2), slot(Some(later), later));
-        let kept = [0, 1, 2].map(|number| shelf.get(key(number), STAT, Source::Known, later).is_some());
+        let kept = [0, 1, 2].map(|number| shelf.get(key(number), STAT, Source::Index, later).is_some());
         assert_eq!((kept, shelf.bytes), ([false, true, true], 20));
+    }
+
+    #[test]
+    fn equal_lists_take_room_once_and_only_while_they_are_used() {
+        let mut shared = Shared::<u8>::new(3);
+        let both = [0, 1].map(|_| shared.share([1, 2].into(), NOW).unwrap());
+        assert!(Arc::ptr_eq(&both[0], &both[1]) && shared.share([3, 4].into(), NOW + RECENT_MS).is_none());
+        drop(both);
+        assert!(shared.share([3, 4].into(), NOW + 2 * RECENT_MS).is_some());
     }
 }

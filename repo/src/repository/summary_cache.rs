@@ -5,33 +5,38 @@
 //! content, so an entry cannot be wrong; it can only hide that the stored object has decayed.
 
 use super::objects::Stat;
-use super::shelf::{Key, Shelf, Slot, Source};
+use super::segment_cache::KnownSegments;
+use super::shelf::{Key, RECENT_MS, Shared, Shelf, Slot, Source};
 use crate::format::checksum::Checksum;
-use crate::format::layout::{PackId, PackPrefix, SnapshotId};
+use crate::format::fingerprint::PackUse;
+use crate::format::health::HealthRecord;
+use crate::format::index::BatchKeys;
+use crate::format::layout::{PackId, SnapshotId, SnapshotObject};
 use crate::format::record::{Link, SegmentHead};
 use crate::format::root::Root;
 use crate::format::summary::SnapshotSummary;
 use bytes::Bytes;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Approximate memory for the `__info_` objects of all repositories. Those that do not fit are read each time.
-const MAX_INFO_BYTES: usize = 64 << 20;
+const MAX_INFO_BYTES: usize = 256 << 20;
 /// The same for the packs that manifest parts name.
-const MAX_PART_BYTES: usize = 32 << 20;
+const MAX_PART_BYTES: usize = 128 << 20;
 /// The same for the records that recent restores have replayed.
 pub(crate) const MAX_REPLAYED_BYTES: usize = 32 << 20;
 /// Approximate memory of a summary, or of one property in it, without strings of unbounded length.
 const SUMMARY_BYTES: usize = 768;
 /// Approximate memory of a slot, a record's buffer or an object's name.
 pub(crate) const SMALL_BYTES: usize = 160;
-/// Maximum segment heads of all repositories, at about 500 bytes each.
-const MAX_HEADS: usize = 100_000;
-/// Maximum records of all repositories whose renames are kept, and maximum renames of each.
-const MAX_RENAME_RECORDS: usize = 10_000;
-const MAX_RENAMES_PER_RECORD: usize = 16;
+/// Approximate memory for the keys of index batches, for compared packs, and for the drop markers that no prune has seen.
+const MAX_OTHER_BYTES: usize = 32 << 20;
+/// Maximum snapshots of one repository whose info can be read without a listing.
+const MAX_LOCATED: usize = 20_000;
+/// Maximum prefixes of labels whose number of objects is kept for one repository.
+const MAX_SCANS: usize = 64;
 
 /// A bounded cache for [`crate::Repository::with_summary_cache`]. Clones share their entries.
 #[derive(Clone, Default)]
@@ -49,23 +54,42 @@ pub(crate) struct Described {
     pub(crate) root: Result<Root>,
 }
 
-/// A segment's head, and the record before the segment. Neither ever changes.
-pub(crate) type Head = (SegmentHead, Option<Link>);
-
-/// The times at which a database was renamed, with its new names.
-pub(crate) type Renames = Vec<(u64, String)>;
-
 struct Entries {
     infos: Shelf<Arc<Described>>,
-    parts: Shelf<Arc<[PackId]>>,
-    /// By repository and segment, each with the least [`Source`] that accepts it.
-    heads: BTreeMap<(u64, PackPrefix), (Head, Source)>,
-    /// By repository, segment and record number.
-    renames: BTreeMap<(u64, PackPrefix, u64), Renames>,
-    /// By repository: it had at least this many packs when they were last listed.
-    packs: BTreeMap<u64, usize>,
+    parts: Shelf<Arc<[PackUse]>>,
+    /// The distinct values of `parts`. Unchanged snapshots and copies share one.
+    lists: Shared<PackUse>,
+    batches: Shelf<Arc<BatchKeys>>,
+    /// The packs whose footers a copy has found equal in its source and its target.
+    compared: Shelf<()>,
+    repositories: BTreeMap<u64, Known>,
     /// Oldest first.
     replayed: VecDeque<Replayed>,
+}
+
+/// What is kept for one repository.
+#[derive(Default)]
+struct Known {
+    segments: KnownSegments,
+    /// It had at least this many packs when they were last listed.
+    packs: usize,
+    /// The labels with each prefix had at least this many objects.
+    scans: BTreeMap<String, usize>,
+    /// The health records of the last listing.
+    health: Vec<KnownHealth>,
+    /// The only info of each snapshot, and when it was listed.
+    located: BTreeMap<SnapshotId, (SnapshotObject, Stat, u64)>,
+    /// The drop markers that this process has written, by their hashes, and their total size.
+    markers: (BTreeMap<Checksum, Bytes>, usize),
+}
+
+/// A health record, with its name, and when it was read.
+#[derive(Clone)]
+pub(crate) struct KnownHealth {
+    pub(crate) name: Checksum,
+    pub(crate) stat: Stat,
+    pub(crate) read_ms: u64,
+    pub(crate) record: Arc<HealthRecord>,
 }
 
 /// The encoded records that lead from a snapshot to `last`, whose checksum covers them all.
@@ -79,16 +103,21 @@ struct Replayed {
 
 impl Default for Entries {
     fn default() -> Entries {
-        let (heads, renames, packs, replayed) = Default::default();
+        let (repositories, replayed) = Default::default();
         Entries {
             infos: Shelf::new(MAX_INFO_BYTES),
             parts: Shelf::new(MAX_PART_BYTES),
-            heads,
-            renames,
-            packs,
+            lists: Shared::new(MAX_PART_BYTES),
+            batches: Shelf::new(MAX_OTHER_BYTES),
+            compared: Shelf::new(MAX_OTHER_BYTES),
+            repositories,
             replayed,
         }
     }
+}
+
+fn is_recent(at_ms: u64) -> bool {
+    now_ms().checked_sub(at_ms).is_some_and(|age_ms| age_ms < RECENT_MS)
 }
 
 impl Described {
@@ -136,7 +165,7 @@ impl SummaryCache {
     }
 
     /// The packs that a manifest part names.
-    pub(crate) fn part(&self, path: &str, stat: Stat, source: Source) -> Option<Arc<[PackId]>> {
+    pub(crate) fn part(&self, path: &str, stat: Stat, source: Source) -> Option<Arc<[PackUse]>> {
         self.lock().parts.get(self.key(path), stat, source, now_ms())
     }
 
@@ -144,58 +173,132 @@ impl SummaryCache {
         self.lock().parts.remove(self.key(path));
     }
 
-    pub(crate) fn record_part(&self, path: &str, stat: Stat, value: Arc<[PackId]>, read_ms: u64) {
-        let bytes = SMALL_BYTES + size_of_val(&*value);
-        self.lock().parts.put(self.key(path), Slot { value, bytes, stat, read_ms: Some(read_ms), used_ms: read_ms });
-    }
-
-    pub(crate) fn head(&self, segment: PackPrefix, source: Source) -> Option<Head> {
-        let entries = self.lock();
-        entries
-            .heads
-            .get(&(self.repository, segment))
-            .filter(|(_, needed)| source >= *needed)
-            .map(|(head, _)| head.clone())
-    }
-
-    /// `source` is [`Source::Known`] or [`Source::Index`], which replaces no entry.
-    pub(crate) fn record_head(&self, head: Head, source: Source) {
-        let (key, heads) = ((self.repository, head.0.id), &mut self.lock().heads);
-        if heads.get(&key).map_or(heads.len() < MAX_HEADS, |_| source < Source::Index) {
-            heads.insert(key, (head, source));
+    pub(crate) fn record_part(&self, path: &str, stat: Stat, list: Arc<[PackUse]>, read_ms: u64) {
+        let Entries { parts, lists, .. } = &mut *self.lock();
+        if let Some(value) = lists.share(list, read_ms) {
+            parts.put(
+                self.key(path),
+                Slot { value, bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms },
+            );
         }
     }
 
-    pub(crate) fn forget_head(&self, segment: PackPrefix) {
-        self.lock().heads.remove(&(self.repository, segment));
+    /// Forgets what belongs to the repositories whose keys `is_used` rejects.
+    pub fn retain_repositories(&self, is_used: impl Fn(u64) -> bool) {
+        self.lock().repositories.retain(|key, _| is_used(*key));
     }
 
-    /// Forgets the heads and renames of the segments that are no longer listed.
-    pub(crate) fn retain_segments(&self, listed: &BTreeSet<PackPrefix>) {
-        let (mut entries, stays) =
-            (self.lock(), |repository, id| repository != self.repository || listed.contains(&id));
-        entries.heads.retain(|(repository, id), _| stays(*repository, *id));
-        entries.renames.retain(|(repository, id, _), _| stays(*repository, *id));
+    fn known<T>(&self, look: impl FnOnce(&mut Known) -> T) -> T {
+        look(self.lock().repositories.entry(self.repository).or_default())
     }
 
-    pub(crate) fn renames(&self, segment: PackPrefix, record: u64) -> Option<Renames> {
-        self.lock().renames.get(&(self.repository, segment, record)).cloned()
+    pub(crate) fn segments<T>(&self, look: impl FnOnce(&mut KnownSegments) -> T) -> T {
+        self.known(|known| look(&mut known.segments))
     }
 
-    pub(crate) fn record_renames(&self, segment: PackPrefix, record: u64, found: &Renames) {
-        let renames = &mut self.lock().renames;
-        if renames.len() < MAX_RENAME_RECORDS && found.len() <= MAX_RENAMES_PER_RECORD {
-            renames.insert((self.repository, segment, record), found.clone());
-        }
+    /// `source` is [`Source::Known`] or [`Source::Index`]. Returns the copy of the head that is kept.
+    pub(crate) fn record_head(&self, head: SegmentHead, previous: Option<Link>, source: Source) -> Arc<SegmentHead> {
+        let all = &mut self.lock().repositories;
+        let mut others = all.values().filter_map(|one| one.segments.head(head.id, Source::Index));
+        let same = others.find(|other| *other.0 == head && other.1 == previous);
+        let shared = same.unwrap_or_else(|| Arc::new((Arc::new(head), previous)));
+        all.entry(self.repository).or_default().segments.record_head(Arc::clone(&shared), source);
+        Arc::clone(&shared.0)
+    }
+
+    pub(crate) fn batch(&self, path: &str, stat: Stat) -> Option<Arc<BatchKeys>> {
+        self.lock().batches.get(self.key(path), stat, Source::Known, now_ms())
+    }
+
+    pub(crate) fn record_batch(&self, path: &str, stat: Stat, value: Arc<BatchKeys>, read_ms: u64) {
+        let bytes = SMALL_BYTES + size_of_val(&*value.snapshots) + size_of_val(&*value.segments);
+        self.lock().batches.put(self.key(path), Slot { value, bytes, stat, read_ms: Some(read_ms), used_ms: read_ms });
+    }
+
+    fn comparison(&self, pack: PackId, source: Stat) -> Key {
+        self.key(&format!("{pack} {} {}", source.bytes, source.modified_ms))
+    }
+
+    /// Whether a pack of this repository was compared with its original in the last few days, and neither has changed.
+    pub(crate) fn was_compared(&self, pack: PackId, source: Stat, stat: Stat) -> bool {
+        self.lock().compared.get(self.comparison(pack, source), stat, Source::Known, now_ms()).is_some()
+    }
+
+    pub(crate) fn record_comparison(&self, pack: PackId, source: Stat, stat: Stat, read_ms: u64) {
+        let slot = Slot { value: (), bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms };
+        self.lock().compared.put(self.comparison(pack, source), slot);
+    }
+
+    /// The health records that were read in the last 15 minutes.
+    pub(crate) fn health(&self) -> Vec<KnownHealth> {
+        self.known(|known| known.health.iter().filter(|one| is_recent(one.read_ms)).cloned().collect())
+    }
+
+    pub(crate) fn record_health(&self, records: Vec<KnownHealth>) {
+        self.known(|known| known.health = records);
+    }
+
+    /// The snapshot's only info, according to a listing of the last 15 minutes.
+    pub(crate) fn located(&self, id: &SnapshotId) -> Option<(SnapshotObject, Stat)> {
+        let (info, stat, listed_ms) = self.known(|known| known.located.get(id).cloned())?;
+        is_recent(listed_ms).then_some((info, stat))
+    }
+
+    pub(crate) fn record_located(&self, infos: BTreeMap<SnapshotId, (SnapshotObject, Stat)>) {
+        self.known(|Known { located, .. }| {
+            located.retain(|_, (.., listed_ms)| is_recent(*listed_ms));
+            located.extend(
+                infos
+                    .into_iter()
+                    .take(MAX_LOCATED - located.len())
+                    .map(|(id, (info, stat))| (id, (info, stat, now_ms()))),
+            );
+        });
+    }
+
+    /// Keeps a drop marker for the prune that follows.
+    pub(crate) fn record_marker(&self, content: &[u8]) {
+        self.known(|Known { markers, .. }| {
+            if markers.0.is_empty() || markers.1 > MAX_OTHER_BYTES {
+                *markers = Default::default();
+            }
+            markers.0.insert(Checksum::of(content), Bytes::copy_from_slice(content));
+            markers.1 += SMALL_BYTES + content.len();
+        });
+    }
+
+    pub(crate) fn take_marker(&self, name: &Checksum) -> Option<Bytes> {
+        self.known(|known| known.markers.0.remove(name))
     }
 
     /// An estimate, for choosing the cheapest way to list packs.
     pub(crate) fn pack_count(&self) -> usize {
-        self.lock().packs.get(&self.repository).copied().unwrap_or(0)
+        self.known(|known| known.packs)
     }
 
     pub(crate) fn record_pack_count(&self, count: usize) {
-        self.lock().packs.insert(self.repository, count);
+        self.known(|known| known.packs = count);
+    }
+
+    /// A low estimate of the objects under the labels that begin with `start`.
+    pub(crate) fn object_count(&self, start: &str) -> usize {
+        self.known(|known| {
+            known.scans.iter().filter(|(other, _)| other.starts_with(start)).map(|(_, count)| *count).max().unwrap_or(0)
+        })
+    }
+
+    /// `is_complete` is false if the listing was abandoned.
+    pub(crate) fn record_object_count(&self, start: &str, count: usize, is_complete: bool) {
+        self.known(|Known { scans, .. }| {
+            scans
+                .iter_mut()
+                .filter(|(other, _)| is_complete && other.starts_with(start))
+                .for_each(|(_, known)| *known = count.min(*known));
+            if scans.len() == MAX_SCANS {
+                scans.clear();
+            }
+            scans.insert(start.to_owned(), count);
+        });
     }
 
     pub(crate) fn replayed(&self, base: &SnapshotId, last: Link) -> Option<Arc<[Bytes]>> {

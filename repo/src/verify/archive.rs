@@ -1,72 +1,47 @@
-//! Verifies the records of the archive, and keeps what is found in each segment's `damage` object. The packs are read
-//! with those of the snapshots.
+//! Rechecks the segments of the archive that seem damaged, and keeps what is found in each segment's `damage` object.
 
 use super::check::{Examiner, PackContents};
+use super::inventory::Inventory;
 use super::metadata::Source;
 use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
 use crate::archive::ends::Hole;
-use crate::archive::segment::{Damage, Segment, Segments, unless_outage};
+use crate::archive::segment::{Damage, Segment, Segments};
 use crate::format::layout::{PackId, PackPrefix};
-use crate::format::pack::BlobEntry;
 use crate::repository::Repository;
-use crate::repository::objects::unless_transient;
+use crate::repository::objects::{read_many, unless_transient};
 use coffer_stdx::Result;
-use futures::StreamExt;
+use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the readable start of a segment references.
-#[derive(Default)]
-pub(super) struct SegmentContents {
-    /// Each pack's record and blobs.
-    pub(super) packs: BTreeMap<PackId, (u64, Vec<BlobEntry>)>,
-    /// The first unreadable record, and why.
-    pub(super) unreadable: Option<(u64, String)>,
-}
-
 impl Repository {
-    pub(super) async fn segment_contents(&self, segment: &Segment) -> Result<SegmentContents> {
-        let mut records = self.read_records(vec![(segment.head.id, self.last_record(segment).await?)]).enumerate();
-        let mut contents = SegmentContents::default();
-        while let Some((number, read)) = records.next().await {
-            let record = match unless_outage(read)? {
-                Ok((record, _)) => record,
-                Err(error) => {
-                    return Ok(SegmentContents { unreadable: Some((number as u64, error.to_string())), ..contents });
-                }
-            };
-            for file in record.tablets.iter().flat_map(|tablet| tablet.files()) {
-                let blob = BlobEntry { checksum: file.checksum()?, offset: file.offset, length: file.length };
-                contents.packs.entry(file.pack_id()?).or_insert((record.number, Vec::new())).1.push(blob);
-            }
-        }
-        Ok(contents)
-    }
-
-    /// Rechecks the `doubtful` segments and the `suspects`, and adds what is damaged to `report`. Returns whether the
+    /// Rechecks the doubtful segments and the `suspects`, and adds what is damaged to `report`. Returns whether the
     /// repository refused to store a result, and the databases whose archives are damaged.
     pub(super) async fn conclude_archive(
         &self,
-        doubtful: &BTreeSet<PackPrefix>,
+        inventory: &Inventory,
         suspects: &BTreeSet<PackId>,
         examiner: &dyn Examiner,
         may_write: bool,
         report: &mut Report,
     ) -> Result<(bool, BTreeSet<Source>)> {
-        let mut damaged = BTreeSet::new();
-        let (segments, mut findings, mut was_refused) = (self.segments().await?, Vec::new(), false);
+        let (doubtful, mut damaged) = (&inventory.archive.doubtful, BTreeSet::new());
+        self.known_segments(|known| doubtful.iter().for_each(|id| known.forget_head(*id)));
+        let (segments, mut findings, mut was_refused) =
+            (self.list_segments(inventory.trust()).await?, Vec::new(), false);
+        let examined = BTreeSet::from_iter(suspects.iter().map(PackId::prefix).chain(doubtful.iter().copied()));
+        let mut recorded = self.recorded_damage(inventory, &segments, examined).await?;
         for segment in &segments.readable {
             let id = segment.head.id;
-            let known = self.segment_damage(id).await?;
+            let Some(known) = recorded.remove(&id) else { continue };
             let mut packs: BTreeSet<PackId> = suspects.iter().filter(|pack| pack.prefix() == id).copied().collect();
             if packs.is_empty() && !doubtful.contains(&id) {
                 report.damaged_snapshots += u64::from(known.is_some());
                 continue;
             }
             packs.extend(known.iter().flat_map(|known| &known.packs));
+            self.known_segments(|known| known.suspects.remove(&id));
             let (damage, found) = self.examine_segment(segment, packs, examiner).await?;
-            if self.was_pruned(id, segment.marked_end).await?
-                && self.open_segments.iter().all(|(head, _)| head.id != id)
-            {
+            if self.was_pruned(id, segment.marked_end).await? && !self.open_segments.contains_key(&id) {
                 continue;
             }
             report.damaged_snapshots += u64::from(damage.is_some());
@@ -102,6 +77,26 @@ impl Repository {
         Ok((was_refused, damaged))
     }
 
+    /// The content of the `damage` object, for the `wanted` segments and for all that may have one.
+    async fn recorded_damage(
+        &self,
+        inventory: &Inventory,
+        segments: &Segments,
+        mut wanted: BTreeSet<PackPrefix>,
+    ) -> Result<BTreeMap<PackPrefix, Option<Damage>>> {
+        match &inventory.archive.with_damage {
+            // A restore or another verification may have recorded more since the inventory's listing.
+            Some(listed) => wanted.extend(listed | &self.suspect_segments()),
+            None if self.store.has_folders() => wanted.extend(segments.ids()),
+            None => {
+                let listing = self.list_archive(&Vec::from_iter(&segments.readable)).await?;
+                wanted.extend(listing.into_iter().filter(|(_, one)| one.may_have_damage).map(|(id, _)| id));
+            }
+        }
+        let read = |id| async move { Ok((id, self.segment_damage(id).await?)) }.boxed();
+        Ok(read_many(Vec::from_iter(wanted), read).await?.into_iter().collect())
+    }
+
     async fn warning_of_holes(&self, segments: &Segments) -> Result<Option<String>> {
         let mut gaps = Vec::new();
         for hole in self.holes(segments) {
@@ -125,7 +120,8 @@ impl Repository {
         mut packs: BTreeSet<PackId>,
         examiner: &dyn Examiner,
     ) -> Result<(Option<Damage>, Vec<Finding>)> {
-        let (head, contents) = (&segment.head, self.segment_contents(segment).await?);
+        let (head, contents) =
+            (&segment.head, self.segment_contents(segment.head.id, self.last_record(segment).await?).await?);
         let expected = |id: &PackId| {
             let mut blobs = contents.packs.get(id)?.1.clone();
             blobs.sort_by_key(|blob| blob.offset);

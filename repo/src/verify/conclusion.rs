@@ -2,14 +2,17 @@
 
 use super::check::{Examiner, PackContents};
 use super::impact::Impact;
-use super::inventory::{DatabaseUse, Inventory, Window};
+use super::inventory::Inventory;
 use super::metadata::Source;
+use super::references::{DatabaseUse, Window};
 use super::report::{MAX_FINDINGS, NOT_STORED, Report};
 use super::request::{Selection, Verified};
+use crate::format::health::PackDamage;
 use crate::format::layout::{PackId, SnapshotId};
-use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, PackDamage, UNLOCKED};
+use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, UNLOCKED};
+use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
-use crate::repository::objects::{concurrently, unless_transient};
+use crate::repository::objects::unless_transient;
 use coffer_stdx::{Error, Result};
 use futures::{FutureExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,10 +140,12 @@ impl Repository {
             report.warnings.push(format!("{NOT_STORED}, so other clusters do not know it: {error}"));
             was_refused = true;
         }
-        let archive =
-            self.conclude_archive(&inventory.doubtful_segments, &archived, examiner, stamp.is_some(), &mut report);
+        let archive = self.conclude_archive(inventory, &archived, examiner, stamp.is_some(), &mut report);
         let (is_unstored, damaged) = Box::pin(archive).await?;
         let (was_refused, databases) = (was_refused || is_unstored, databases(inventory, &health, &damaged));
+        if let Some(baseline) = inventory.baseline.as_ref().filter(|_| stamp.is_some()) {
+            self.keep_baseline(baseline, was_refused && report.damaged_objects > 0).boxed().await;
+        }
         match dropped.first() {
             Some(snapshot) if inventory.is_single_label && report.snapshots == 0 && report.damaged_objects == 0 => {
                 Err(Error::not_found(format!("snapshot {} was dropped while it was being verified", snapshot.label())))
@@ -151,8 +156,11 @@ impl Repository {
 
     /// The snapshots of `inventory` that are gone.
     async fn dropped<'a>(&self, inventory: &'a Inventory) -> Result<Vec<&'a SnapshotId>> {
-        let look = |id: &'a SnapshotId| async move { Ok((!self.has_info(id).await?).then_some(id)) }.boxed();
-        Ok(concurrently(inventory.snapshots.keys().collect(), look).await?.into_iter().flatten().collect())
+        let labels = BTreeSet::from_iter(inventory.snapshots.keys().map(|id| id.label().to_owned()));
+        let (listed, _) = self.names_of(labels.into_iter().collect()).await?;
+        let complete = listed.iter().map(|one| &one.entry).filter(|one| one.status != SnapshotStatus::Incomplete);
+        let present = BTreeSet::from_iter(complete.map(|one| (one.label.as_str(), one.timestamp.as_str())));
+        Ok(inventory.snapshots.keys().filter(|id| !present.contains(&(id.label(), id.timestamp()))).collect())
     }
 
     /// Rechecks each pack in `suspects` against the blobs that any snapshot expects in it. Skips packs that no readable
@@ -231,11 +239,13 @@ fn update(
     }
     for (id, committed_ms) in &inventory.snapshots {
         let known = health.snapshots.entry(id.clone()).or_default();
-        let unlocked =
-            known.metadata_damage.take().filter(|text| wants_locks && (text == UNLOCKED || text == LEFT_UNLOCKED));
-        known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
+        if inventory.metadata_damage.contains_key(id) || !inventory.only_listed.contains(id) {
+            let unlocked =
+                known.metadata_damage.take().filter(|text| wants_locks && (text == UNLOCKED || text == LEFT_UNLOCKED));
+            known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
+            known.checked_ms = stamp.map_or(known.checked_ms, |stamp| stamp.checked_ms);
+        }
         let Some(stamp) = stamp else { continue };
-        known.checked_ms = stamp.checked_ms;
         if inventory.metadata_damage.contains_key(id) {
             // Its packs may not have been listed, so the pass that is under way does not cover it.
             health.covered_ms.remove(id);
@@ -254,6 +264,7 @@ fn update(
             stamp.verified.filter(|pass| pass.covers(*committed_ms, covered_ms) || known.verified_ms > 0)
         {
             known.verified_ms = known.verified_ms.max(pass.since_ms);
+            known.checked_ms = known.checked_ms.max(pass.since_ms);
         }
         if known.verified_ms > 0 {
             health.covered_ms.remove(id);

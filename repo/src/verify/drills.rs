@@ -1,8 +1,9 @@
 //! Records what a passed restore drill has read, so that it counts as verified.
 
 use super::check::PackContents;
+use crate::format::health::Drilled;
 use crate::format::info::SnapshotInfo;
-use crate::read::health::{Drilled, Health};
+use crate::read::health::Health;
 use crate::repository::Repository;
 use coffer_stdx::Result;
 use futures::future::BoxFuture;
@@ -10,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A drill adds a health record of its own, so that it cannot undo a concurrent repair. At this many, it merges them.
 const MAX_HEALTH_RECORDS: usize = 3;
+/// Merging rewrites all results, so it waits for one more record for each this many bytes of them.
+const BYTES_PER_RECORD: u64 = 64 << 10;
 
 impl Repository {
     /// Records that every file of the partitions with these ids has been downloaded and checked since `since_ms`. If those
@@ -24,9 +27,11 @@ impl Repository {
             let all = BTreeSet::from_iter(info.tables.iter().flat_map(|table| &table.partitions).map(|one| one.id));
             let is_whole = all.is_subset(partitions) && self.has_intact_layers(info).await?;
             let (id, mut health) = (info.id()?, Health::default());
-            if self.list_small(&self.layout.health_records()).await?.len() >= MAX_HEALTH_RECORDS {
+            let records = self.list_small(&self.layout.health_records()).await?;
+            let more = records.iter().map(|one| one.bytes / BYTES_PER_RECORD).max().unwrap_or(0);
+            if records.len() >= MAX_HEALTH_RECORDS + more as usize {
                 health = self.health().await?;
-                let labels = BTreeSet::from_iter(self.top_level().await?.labels);
+                let labels = BTreeSet::from_iter(self.labels().await?);
                 health.snapshots.retain(|id, known| known.damage().is_some() || labels.contains(id.label()));
             }
             let known = health.snapshots.entry(id.clone()).or_default();

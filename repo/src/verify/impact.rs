@@ -3,10 +3,13 @@
 use super::metadata::{SnapshotHead, partition_names};
 use super::report::{Finding, MAX_FINDINGS};
 use super::request::Scope;
+use crate::format::health::PackDamage;
 use crate::format::layout::{PackId, SnapshotId};
-use crate::read::health::PackDamage;
 use crate::repository::Repository;
+use crate::repository::objects::concurrently;
+use crate::repository::shelf::Source;
 use coffer_stdx::Result;
+use futures::FutureExt;
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,9 +40,20 @@ impl Repository {
         if jobs.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut heads, _) = self.heads(&Scope::Repository).await?;
+        let (mut heads, _) = self.heads(&Scope::Repository, Source::Known).await?;
         heads.retain(|head| head.may_use(&jobs));
-        Ok(heads)
+        let reread = |head: SnapshotHead| {
+            async move {
+                if !head.is_from_cache() {
+                    return Ok(vec![head]);
+                }
+                let scope =
+                    Scope::Label { label: head.id.label().to_owned(), timestamp: Some(head.id.timestamp().to_owned()) };
+                Ok(self.heads(&scope, Source::Storage).await?.0)
+            }
+            .boxed()
+        };
+        Ok(concurrently(heads, reread).await?.into_iter().flatten().collect())
     }
 
     /// Finds the snapshots that the packs in `damage` affect, and builds a finding for each pack in `reported`.

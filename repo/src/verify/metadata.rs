@@ -3,26 +3,43 @@
 use super::report::{Finding, MISSING, damage_of};
 use super::request::Scope;
 use crate::format::checksum::Checksum;
-use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo};
+use crate::format::fingerprint::{Fingerprint, PackUse, PackUses};
+use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, check_label, checksum_in};
 use crate::format::manifest_reader::ManifestReader;
 use crate::format::pack::BlobEntry;
 use crate::format::stray::Stray;
+use crate::format::summary::SnapshotSummary;
 use crate::protect::lease::Remover;
 use crate::read::census::LabelFolder;
 use crate::repository::Repository;
-use crate::repository::objects::{Stat, concurrently};
+use crate::repository::objects::{Stat, read_many};
 use crate::repository::parts::is_catalog;
+use crate::repository::shelf;
+use crate::repository::summary_cache::Described;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum number of manifest parts held in memory at once.
 const MAX_CONCURRENT_PARTS: usize = 4;
+/// The same for snapshots of less than [`SMALL_BYTES`], which have few files.
+const MAX_CONCURRENT_SMALL_PARTS: usize = 32;
+const SMALL_BYTES: u64 = 32 << 20;
 
 /// A cluster's id and a database's id.
 pub(super) type Source = (String, u64);
+
+/// How much of a snapshot's metadata a verification reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reading {
+    Nothing,
+    Manifests,
+    All,
+}
 
 /// Verification state of a snapshot that was committed, even if its `__info_` object has since been lost.
 #[derive(Debug)]
@@ -37,12 +54,23 @@ pub(super) struct SnapshotHead {
     pub(super) database: String,
     /// The number of its scheduled run, or 0.
     sequence: u64,
-    pub(super) parts: Vec<String>,
+    /// The size of its files, and of those that its own job uploaded.
+    pub(super) bytes: u64,
+    pub(super) new_bytes: u64,
+    pub(super) reading: Reading,
+    /// Of its objects as they were listed.
+    pub(super) folder: Fingerprint,
+    /// Whether the listing had all objects that the info names.
+    pub(super) is_listed_whole: bool,
+    /// The name of each manifest part, and how it was listed.
+    pub(super) parts: Vec<(String, Option<Stat>)>,
+    /// For each part, the packs that it names. Only a scheduled verification fills this.
+    pub(super) uses: Vec<Arc<[PackUse]>>,
     /// The name that a segment of the archive after this snapshot has.
     pub(super) segment: Option<PackPrefix>,
     /// Pack prefixes of the jobs whose packs the snapshot uses, if `__info_` records them.
-    jobs: Option<BTreeSet<PackPrefix>>,
-    /// The snapshot's `__meta_` object and the dummy manifest part of `protect::guard`.
+    jobs: Option<Arc<[PackPrefix]>>,
+    /// The snapshot's `__meta_` object, the dummy manifest part of `protect::guard`, and the info if it came from the cache.
     others: Vec<SnapshotObject>,
     /// The path and problem of each damaged object found so far.
     pub(super) damage: Vec<(String, String)>,
@@ -56,6 +84,14 @@ pub(super) struct Part {
     pub(super) tablets: BTreeMap<u64, u64>,
     /// Why the part's layers cannot be read. `files` then has only the layers.
     pub(super) lost: Option<String>,
+}
+
+impl Part {
+    pub(super) fn pack_uses(&self) -> Arc<[PackUse]> {
+        let mut uses = PackUses::default();
+        self.files.iter().for_each(|file| uses.add(file.pack, &file.blob));
+        uses.finish()
+    }
 }
 
 #[derive(Debug)]
@@ -75,19 +111,31 @@ impl SnapshotHead {
         heads.sort_by(|left, right| (&left.source, left.sequence).cmp(&(&right.source, right.sequence)));
     }
 
-    pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
-        self.jobs.as_ref().is_none_or(|own| !own.is_disjoint(jobs))
+    pub(super) fn is_from_cache(&self) -> bool {
+        self.others.iter().any(|object| object.kind == ObjectKind::Info)
     }
 
-    fn describe(&mut self, StoredInfo { info, origin, .. }: StoredInfo<SnapshotInfo>) -> Result<()> {
-        (self.source, self.database) = (Some((info.cluster_id, info.database_id)), info.database);
-        self.sequence = origin.schedule.map_or(0, |tag| tag.sequence);
-        self.others.push(checksum_in(&info.meta.name, "the meta of a snapshot")?);
-        self.parts = info.manifests.into_iter().map(|part| part.name).collect();
-        self.segment = info.pack_prefix.parse().ok();
-        if let Some(shared) = info.shared_prefixes {
-            self.jobs = Some(shared.iter().chain([&info.pack_prefix]).map(|job| job.parse()).collect::<Result<_>>()?);
-        }
+    pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
+        self.jobs.as_ref().is_none_or(|own| own.iter().any(|job| jobs.contains(job)))
+    }
+
+    pub(super) fn pack_uses(&self) -> impl Iterator<Item = &PackUse> {
+        self.uses.iter().flat_map(|part| part.iter())
+    }
+
+    fn describe(&mut self, Described { summary, root }: &Described, listing: &[(SnapshotObject, Stat)]) -> Result<()> {
+        let root = root.as_ref().map_err(Error::clone)?;
+        let stat = |name: &str| {
+            SnapshotObject::parse(name).and_then(|wanted| Some(listing.iter().find(|(object, _)| *object == wanted)?.1))
+        };
+        (self.source, self.database) =
+            (Some((summary.cluster_id.clone(), summary.database_id)), summary.database.clone());
+        (self.bytes, self.new_bytes) = (summary.new_bytes.saturating_add(summary.reused_bytes), summary.new_bytes);
+        self.sequence = summary.schedule.as_ref().map_or(0, |tag| tag.sequence);
+        self.others.push(checksum_in(&root.meta, "the meta of a snapshot")?);
+        self.parts = root.parts.iter().map(|name| (name.clone(), stat(name))).collect();
+        self.is_listed_whole = stat(&root.meta).is_some() && self.parts.iter().all(|(_, stat)| stat.is_some());
+        (self.segment, self.jobs) = (Some(root.own), root.jobs_are_complete.then(|| Arc::clone(&root.jobs)));
         Ok(())
     }
 }
@@ -101,18 +149,18 @@ pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
 
 impl Repository {
     /// The snapshots and [`Stray`] entries in `scope`, without snapshots that are still being written or were dropped.
-    pub(super) async fn heads(&self, scope: &Scope) -> Result<(Vec<SnapshotHead>, Vec<Stray>)> {
+    pub(super) async fn heads(&self, scope: &Scope, trust: shelf::Source) -> Result<(Vec<SnapshotHead>, Vec<Stray>)> {
         let census = match scope {
             Scope::Repository => self.full_census().await?,
             Scope::Label { label, .. } => check_label(label).map(|()| self.census_of(label))?.await?,
             Scope::Schedule { label_prefix, .. } => self.census(&self.top_level().await?, label_prefix).await?,
         };
-        let heads = concurrently(census.folders, |folder| self.heads_of(folder, scope).boxed()).await?;
+        let heads = read_many(census.folders, |folder| self.heads_of(folder, scope, trust).boxed()).await?;
         Ok((heads.into_iter().flatten().collect(), census.strays))
     }
 
-    async fn heads_of(&self, folder: LabelFolder, scope: &Scope) -> Result<Vec<SnapshotHead>> {
-        let (label, listing, mut heads) = (folder.label, folder.objects, Vec::new());
+    async fn heads_of(&self, folder: LabelFolder, scope: &Scope, trust: shelf::Source) -> Result<Vec<SnapshotHead>> {
+        let (label, listing, mut heads) = (folder.label, folder.objects, Vec::with_capacity(1));
         for (object, stat) in &listing {
             if matches!(scope, Scope::Label { timestamp: Some(wanted), .. } if *wanted != object.timestamp) {
                 continue;
@@ -125,7 +173,13 @@ impl Repository {
                 source: None,
                 database: String::new(),
                 sequence: 0,
+                bytes: 0,
+                new_bytes: 0,
+                reading: Reading::All,
+                folder: Fingerprint::default(),
+                is_listed_whole: false,
                 parts: Vec::new(),
+                uses: Vec::new(),
                 segment: None,
                 jobs: None,
                 others: guards.map(|(guard, _)| guard.clone()).collect(),
@@ -134,9 +188,16 @@ impl Repository {
             match object.kind {
                 ObjectKind::Info => {
                     let path = self.layout.path_of(&head.id, object);
-                    match damage_of(self.read_listed_info(&head.id, object, stat).await)? {
-                        Ok(stored) if !includes(scope, &stored) => continue,
-                        Ok(stored) => head.describe(stored)?,
+                    let known = self.summary_cache.as_ref().and_then(|cache| cache.info(&path, *stat, trust));
+                    head.others.extend(known.as_ref().map(|_| object.clone()));
+                    let read = if let Some(known) = known {
+                        Ok(known)
+                    } else {
+                        self.read_listed_info(&head.id, object, stat).await
+                    };
+                    match damage_of(read)? {
+                        Ok(described) if !includes(scope, &described.summary) => continue,
+                        Ok(described) => head.describe(&described, &listing)?,
                         Err(problem) => head.damage.push((path, problem)),
                     }
                     head.info = Some(object.clone());
@@ -147,21 +208,20 @@ impl Repository {
                 }
                 ObjectKind::Meta | ObjectKind::Manifest(_) | ObjectKind::Drop => continue,
             }
+            for (other, stat) in listing.iter().filter(|(other, _)| other.timestamp == object.timestamp) {
+                head.folder.add(format!("{label}/{}", other.name()).as_bytes(), stat.bytes, stat.modified_ms);
+            }
             heads.push(head);
         }
         Ok(heads)
     }
 
-    async fn read_listed_info(
-        &self,
-        id: &SnapshotId,
-        object: &SnapshotObject,
-        stat: &Stat,
-    ) -> Result<StoredInfo<SnapshotInfo>> {
+    async fn read_listed_info(&self, id: &SnapshotId, object: &SnapshotObject, stat: &Stat) -> Result<Arc<Described>> {
         if stat.bytes > MAX_INFO_BYTES {
             return Err(Error::corrupt(format!("an info cannot have {} bytes", stat.bytes)));
         }
-        self.read_stored_info(id, object).await
+        let (path, begun_ms) = (self.layout.path_of(id, object), now_ms());
+        Ok(self.remember_info(id, &path, *stat, self.read_stored_info(id, object).await?, begun_ms))
     }
 
     /// Whether a missing `__info_` object was lost, as opposed to not written yet. A job writes `__meta_` just before
@@ -173,14 +233,16 @@ impl Repository {
 
     /// Checks the objects in each snapshot's `others` against the hashes in their names, and records any damage.
     pub(super) async fn check_metas(&self, heads: &mut [SnapshotHead]) -> Result<()> {
-        let objects = heads.iter().enumerate().flat_map(|(index, head)| {
-            head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
-        });
+        let objects =
+            heads.iter().enumerate().filter(|(_, head)| head.reading == Reading::All).flat_map(|(index, head)| {
+                head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
+            });
         let check = |(index, path, checksum): (usize, String, Checksum)| {
             async move { Ok(damage_of(self.check_hash(&path, checksum).await)?.err().map(|why| (index, path, why))) }
                 .boxed()
         };
-        for (index, path, problem) in concurrently(objects.collect(), check).await?.into_iter().flatten() {
+        for (index, path, problem) in read_many(objects.collect(), check).await?.into_iter().flatten() {
+            self.summary_cache.iter().for_each(|cache| cache.forget_info(&path));
             heads[index].damage.push((path, problem));
         }
         Ok(())
@@ -197,20 +259,31 @@ impl Repository {
         Err(Error::corrupt("the content does not match the BLAKE3 in its name"))
     }
 
-    /// Reads the manifest parts of `heads`, in order.
+    /// Reads the manifest parts of `heads`, in order, as far as their [`Reading`] includes them.
     pub(super) fn parts<'a>(&'a self, heads: &[SnapshotHead]) -> BoxStream<'a, Result<ReadPart>> {
-        let named = heads.iter().enumerate();
-        let named: Vec<(usize, SnapshotId, String)> = named
-            .flat_map(|(index, head)| head.parts.iter().map(move |name| (index, head.id.clone(), name.clone())))
-            .collect();
-        let read = move |(index, id, name): (usize, SnapshotId, String)| {
+        let mut runs = Vec::<(usize, Vec<_>)>::new();
+        for (index, head) in heads.iter().enumerate().filter(|(_, head)| head.reading >= Reading::Manifests) {
+            let at_once = if head.bytes < SMALL_BYTES { MAX_CONCURRENT_SMALL_PARTS } else { MAX_CONCURRENT_PARTS };
+            let parts = head.parts.iter().map(|(name, stat)| (index, head.id.clone(), name.clone(), *stat));
+            match runs.last_mut() {
+                Some((same, run)) if *same == at_once => run.extend(parts),
+                _ => runs.push((at_once, parts.collect())),
+            }
+        }
+        let read = move |(index, id, name, stat): (usize, SnapshotId, String, Option<Stat>)| {
             async move {
+                let (path, begun_ms) = (self.layout.snapshot_object(id.label(), &name), now_ms());
                 let part = damage_of(self.read_part(&id, &name).await)?;
-                Ok((index, self.layout.snapshot_object(id.label(), &name), part))
+                match (&self.summary_cache, part.as_ref().ok().filter(|part| part.lost.is_none()).zip(stat)) {
+                    (Some(cache), Some((part, stat))) => cache.record_part(&path, stat, part.pack_uses(), begun_ms),
+                    (Some(cache), None) => cache.forget_part(&path),
+                    (None, _) => {}
+                }
+                Ok((index, path, part))
             }
             .boxed()
         };
-        stream::iter(named).map(read).buffered(MAX_CONCURRENT_PARTS).boxed()
+        stream::iter(runs).flat_map(move |(at_once, run)| stream::iter(run).map(read).buffered(at_once)).boxed()
     }
 
     pub(super) async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
@@ -282,10 +355,10 @@ async fn read_records(reader: &mut ManifestReader) -> Result<Part> {
     Ok(part)
 }
 
-fn includes(scope: &Scope, stored: &StoredInfo<SnapshotInfo>) -> bool {
+fn includes(scope: &Scope, summary: &SnapshotSummary) -> bool {
     match scope {
         Scope::Repository | Scope::Label { .. } => true,
-        Scope::Schedule { id, .. } => stored.origin.schedule.as_ref().is_some_and(|tag| tag.id == *id),
+        Scope::Schedule { id, .. } => summary.schedule.as_ref().is_some_and(|tag| tag.id == *id),
     }
 }
 

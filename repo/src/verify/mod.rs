@@ -7,10 +7,12 @@
 //! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent
 //! drop is not mistaken for damage.
 //!
-//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `archive`, `drills`, `unread` |
-//! `inventory`, `impact`, `rebuild` | `conclusion`, `quick`, `second_copy`.
+//! Modules, bottom to top: `request`, `hasher` | `baseline`, `report`, `check`, `metadata` | `drills`,
+//! `references`, `rotation`, `unread` | `segments` | `inventory`, `impact`, `rebuild` | `archive` |
+//! `conclusion`, `quick`, `second_copy`.
 
 mod archive;
+mod baseline;
 mod check;
 mod conclusion;
 mod drills;
@@ -20,16 +22,20 @@ mod inventory;
 mod metadata;
 mod quick;
 mod rebuild;
+mod references;
 mod report;
 mod request;
+mod rotation;
 mod second_copy;
+mod segments;
 mod unread;
 
-pub use crate::read::health::PackDamage;
+pub use crate::format::health::PackDamage;
 pub use check::{Examiner, PackContents};
 pub use conclusion::{Conclusion, DatabaseRead, Stamp};
-pub use inventory::{Inventory, SelectedPack};
+pub use inventory::Inventory;
 pub use quick::QuickChecks;
+pub use references::SelectedPack;
 pub use report::{Finding, Report};
 pub(crate) use report::{MISSING, NOT_STORED};
 pub use request::{Depth, Request, Scope, Selection, Verified};

@@ -1,8 +1,10 @@
 //! Verification requests: scope, depth and pack selection.
 
-use crate::format::layout::PackId;
+use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 
 const MILLION: u64 = 1_000_000;
+/// In a range, the positions of a segment's packs differ only in these bits, so that one job reads the whole segment.
+const WITHIN_SEGMENT: u64 = u32::MAX as u64;
 
 /// The parameters of one verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,10 +69,52 @@ pub enum Selection {
 }
 
 impl Selection {
-    pub(super) fn position(self, pack: &PackId) -> u64 {
+    fn hash(self, name: &[u8]) -> u64 {
         let salt = if let Selection::Sample { salt, .. } = self { salt } else { 0 };
-        let hash = blake3::Hasher::new().update(&salt.to_le_bytes()).update(pack.as_bytes()).finalize();
+        let hash = blake3::Hasher::new().update(&salt.to_le_bytes()).update(name).finalize();
         hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
+    }
+
+    fn start_of(self, segment: PackPrefix) -> u64 {
+        self.hash(segment.to_string().as_bytes()) & !WITHIN_SEGMENT
+    }
+
+    pub(super) fn position(self, pack: &PackId) -> u64 {
+        match self {
+            Selection::Range { .. } if pack.is_archived() => {
+                self.start_of(pack.prefix()) | self.hash(pack.as_bytes()) & WITHIN_SEGMENT
+            }
+            _ => self.hash(pack.as_bytes()),
+        }
+    }
+
+    /// The position of a pack that is checked even if it lies outside the bounds.
+    pub(super) fn position_within(self, pack: &PackId) -> u64 {
+        let (first, last) = self.bounds();
+        if self.has_pack(pack) {
+            self.position(pack)
+        } else {
+            first + self.hash(pack.as_bytes()) % last.saturating_sub(first).max(1)
+        }
+    }
+
+    fn overlaps(self, lowest: u64, highest: u64) -> bool {
+        self.bounds().0 <= highest && lowest <= self.bounds().1
+    }
+
+    pub(super) fn has_pack(self, pack: &PackId) -> bool {
+        let position = self.position(pack);
+        self.overlaps(position, position)
+    }
+
+    pub(super) fn has_segment(self, id: PackPrefix) -> bool {
+        let start = self.start_of(id);
+        self.overlaps(start, start | WITHIN_SEGMENT)
+    }
+
+    pub(super) fn has_snapshot(self, id: &SnapshotId) -> bool {
+        let position = self.hash([id.label(), id.timestamp()].concat().as_bytes());
+        self.overlaps(position, position)
     }
 
     /// The lowest and highest position that can be selected.

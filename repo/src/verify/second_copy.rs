@@ -1,13 +1,13 @@
 //! Checked reads of packs for another repository, and repairs from one.
 
 use super::check::{PackContents, Tail};
-use super::inventory::Window;
+use super::references::Window;
 use super::report::damage_of;
 use super::request::Selection;
+use crate::format::health::PackDamage;
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::PackId;
 use crate::format::pack::BlobEntry;
-use crate::read::health::PackDamage;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
 use bytes::Bytes;

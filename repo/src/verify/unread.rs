@@ -2,8 +2,9 @@
 //!
 //! Snapshots share blobs. If Monday's snapshot is verified and Tuesday's adds one pack, reading that pack verifies Tuesday's.
 
-use super::metadata::{FileUse, SnapshotHead, Source};
+use super::metadata::{FileUse, Reading, SnapshotHead, Source};
 use super::request::Verified;
+use crate::format::fingerprint::PackUses;
 use crate::format::layout::PackId;
 use crate::format::pack::BlobEntry;
 use crate::read::health::Health;
@@ -19,8 +20,8 @@ pub(super) struct Unread {
     pub(super) packs: BTreeMap<PackId, BlobEntry>,
     /// The other blobs have all been read since this time. `None` if there are none.
     pub(super) rest_since_ms: Option<u64>,
-    /// The size of the unread files, and of all files.
-    bytes: u64,
+    /// The size of the unread files in each pack, and of all files.
+    bytes: BTreeMap<PackId, u64>,
     total_bytes: u64,
 }
 
@@ -28,7 +29,8 @@ impl Unread {
     /// Whether a job that checks the positions up to `last` reads these packs too. A quarter of the way through a pass, it
     /// does if at most a quarter of the snapshot is unread.
     pub(super) fn is_due(&self, last: u64) -> bool {
-        u128::from(self.bytes) <= (u128::from(self.total_bytes) * (u128::from(last) + 1)) >> 64
+        self.bytes.values().copied().map(u128::from).sum::<u128>()
+            <= (u128::from(self.total_bytes) * (u128::from(last) + 1)) >> 64
     }
 }
 
@@ -42,27 +44,79 @@ pub(super) struct Tracker<'a> {
     known: BTreeMap<PackId, BTreeMap<u64, u64>>,
     count: usize,
     /// By the position of each database's newest snapshot.
-    pub(super) newest: BTreeMap<usize, Unread>,
+    newest: BTreeMap<usize, Unread>,
+    /// For those that seem to have the same files as the last verified snapshot: its position, and when it was read.
+    unchanged: BTreeMap<usize, (usize, u64)>,
 }
 
 impl<'a> Tracker<'a> {
-    pub(super) fn new(health: &'a Health, completes: Option<Verified>, heads: &[SnapshotHead]) -> Tracker<'a> {
-        let is_newest = |at: &usize| heads.get(at + 1).is_none_or(|next| next.source != heads[*at].source);
-        let newest = (0..heads.len()).filter(is_newest).map(|at| (at, Unread::default())).collect();
-        Tracker { health, completes, database: None, known: BTreeMap::new(), count: 0, newest }
+    /// Makes sure that the manifests which tell what is verified are read.
+    pub(super) fn new(health: &'a Health, completes: Option<Verified>, heads: &mut [SnapshotHead]) -> Tracker<'a> {
+        let (known, newest, unchanged) = Default::default();
+        let (mut tracker, mut first) =
+            (Tracker { health, completes, database: None, known, count: 0, newest, unchanged }, 0);
+        for database in heads.chunk_by_mut(|left, right| left.source == right.source) {
+            let Some((newest, earlier)) = database.split_last_mut() else { continue };
+            let last = first + earlier.len();
+            tracker.newest.insert(last, Unread::default());
+            for (at, head) in earlier.iter_mut().enumerate().rev() {
+                let read_ms = tracker.whole_ms(head).filter(|_| tracker.is_sound(head));
+                match read_ms {
+                    Some(ms)
+                        if head.reading == Reading::Nothing && (newest.new_bytes, newest.bytes) == (0, head.bytes) =>
+                    {
+                        tracker.unchanged.insert(last, (first + at, ms));
+                    }
+                    None if !health.drilled.contains_key(&head.id) => {}
+                    _ => head.reading = head.reading.max(Reading::Manifests),
+                }
+                if read_ms.is_some() {
+                    break;
+                }
+            }
+            first = last + 1;
+        }
+        tracker
+    }
+
+    /// Whether [`Tracker::finish`] needs the `uses` of the snapshot at this position.
+    pub(super) fn seems_unchanged(&self, at: usize) -> bool {
+        self.unchanged.contains_key(&at)
+    }
+
+    fn is_sound(&self, head: &SnapshotHead) -> bool {
+        self.health.snapshots.get(&head.id).is_none_or(|own| own.damage().is_none())
+    }
+
+    /// Since when every byte of the snapshot has been read.
+    fn whole_ms(&self, head: &SnapshotHead) -> Option<u64> {
+        let covered_ms = self.health.covered_ms.get(&head.id).copied().unwrap_or(u64::MAX);
+        let by_pass =
+            self.completes.filter(|pass| pass.covers(head.committed_ms, covered_ms)).map(|pass| pass.since_ms);
+        self.health.snapshots.get(&head.id).map(|own| own.verified_ms).filter(|ms| *ms > 0).max(by_pass)
+    }
+
+    /// Each database's newest snapshot, with what it lacks.
+    pub(super) fn finish(mut self, heads: &[SnapshotHead]) -> Vec<(&SnapshotHead, Unread)> {
+        for (at, unread) in &mut self.newest {
+            let Some((verified, read_ms)) = self.unchanged.get(at) else { continue };
+            let known = PackUses::merged(&heads[*verified].uses);
+            for (pack, blobs) in PackUses::merged(&heads[*at].uses) {
+                if known.get(&pack) == Some(&blobs) && unread.packs.remove(&pack).is_some() {
+                    unread.bytes.remove(&pack);
+                    unread.rest_since_ms = unread.rest_since_ms.into_iter().chain([*read_ms]).min();
+                }
+            }
+        }
+        self.newest.into_iter().map(|(at, unread)| (&heads[at], unread)).collect()
     }
 
     pub(super) fn add(&mut self, at: usize, head: &SnapshotHead, files: &[FileUse]) {
         if self.database != head.source {
             (self.database, self.known, self.count) = (head.source.clone(), BTreeMap::new(), 0);
         }
-        let own = self.health.snapshots.get(&head.id);
-        let is_sound = own.is_none_or(|own| own.damage().is_none());
-        let covered_ms = self.health.covered_ms.get(&head.id).copied().unwrap_or(u64::MAX);
-        let by_pass =
-            self.completes.filter(|pass| pass.covers(head.committed_ms, covered_ms)).map(|pass| pass.since_ms);
-        let (whole_ms, drilled) =
-            (own.map(|own| own.verified_ms).filter(|ms| *ms > 0).max(by_pass), self.health.drilled.get(&head.id));
+        let (is_sound, whole_ms, drilled) =
+            (self.is_sound(head), self.whole_ms(head), self.health.drilled.get(&head.id));
         for file in files {
             let by_drill = drilled.zip(file.partition).and_then(|(drilled, partition)| drilled.read_ms(partition));
             let earlier = self.known.get(&file.pack).and_then(|blobs| blobs.get(&file.blob.offset)).copied();
@@ -72,7 +126,8 @@ impl<'a> Tracker<'a> {
                 unread.total_bytes = unread.total_bytes.saturating_add(bytes);
                 unread.rest_since_ms = unread.rest_since_ms.into_iter().chain(read_ms).min();
                 if read_ms.is_none() {
-                    unread.bytes = unread.bytes.saturating_add(bytes);
+                    let sum = unread.bytes.entry(file.pack).or_default();
+                    *sum = sum.saturating_add(bytes);
                     unread.packs.insert(file.pack, file.blob);
                 }
             } else if let Some(ms) = read_ms.filter(|_| read_ms > earlier && self.count < MAX_KNOWN_BLOBS) {

@@ -1,20 +1,23 @@
 //! The one function that lists snapshots. Every public listing is a [`Query`] to it.
 
 use super::scope::Scope;
+use crate::format::health::SnapshotHealth;
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label};
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
 use crate::read::bulk_listing::Selection;
 use crate::read::census::{Census, LabelFolder, MAX_CONCURRENT_READS, TopLevel};
-use crate::read::health::SnapshotHealth;
+use crate::read::health::Wanted;
 use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, unless_transient};
 use crate::repository::shelf::Source;
+use crate::repository::summary_cache::Described;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A snapshot in a listing, complete or not.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +42,7 @@ pub(super) struct Query<'a> {
     pub(super) detail: Detail,
 }
 
-/// The label folders to list. They are always listed anew, so no cache hides a snapshot.
+/// The label folders to list. Except for [`Folders::Located`], they are listed anew, so no cache hides a snapshot.
 pub(super) enum Folders<'a> {
     /// All of them. One that cannot be listed is reported as a [`Stray`].
     All(TopLevel),
@@ -47,6 +50,8 @@ pub(super) enum Folders<'a> {
     Label(&'a str),
     /// The folders of these labels. Fails if one cannot be listed.
     Labels(Vec<String>),
+    /// Only these infos, which a recent listing showed.
+    Located(Vec<(SnapshotId, SnapshotObject, Stat)>),
     /// Like [`Folders::Labels`], for those of the repository's labels that have this prefix.
     StartingWith(Vec<String>, &'a str),
 }
@@ -87,6 +92,20 @@ impl Found {
         (self.snapshots, self.strays)
     }
 
+    /// All `known` snapshots of the databases that have a damaged one in scope.
+    fn fallbacks<'a>(
+        &self,
+        known: &'a [Arc<Described>],
+        is_in_scope: &dyn Fn(&SnapshotId) -> bool,
+    ) -> BTreeSet<&'a SnapshotId> {
+        let damaged = self.snapshots.iter().filter(|one| one.summary.is_none() || one.health.damage().is_some());
+        let (labels, all) =
+            (BTreeSet::from_iter(damaged.map(|one| one.entry.label.as_str())), known.iter().map(|one| &one.summary));
+        let affected = all.clone().filter(|one| labels.contains(one.id.label()) && is_in_scope(&one.id));
+        let sources = BTreeSet::from_iter(affected.map(|one| (&one.cluster_id, one.database_id)));
+        all.filter(|one| sources.contains(&(&one.cluster_id, one.database_id))).map(|one| &one.id).collect()
+    }
+
     fn add_folder(&mut self, LabelFolder { label, objects, .. }: LabelFolder) -> Result<()> {
         let mut by_timestamp: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (object, stat) in objects.into_iter().filter(|(object, _)| !object.is_guard()) {
@@ -113,16 +132,25 @@ impl Repository {
     pub(super) fn list<'a>(&'a self, query: Query<'a>) -> BoxFuture<'a, Result<Found>> {
         Box::pin(async move {
             let Census { folders, strays } = self.list_folders(&query).await?;
-            let in_scope = self.resolve_scope(&query, &folders).await?;
+            let (in_scope, known) = self.resolve_scope(&query, &folders).await?;
             let mut found = Found { strays, ..Found::default() };
             folders.into_iter().try_for_each(|folder| found.add_folder(folder))?;
             self.check_count(found.snapshots.len())?;
+            let is_in_scope = |id: &SnapshotId| in_scope.as_ref().is_none_or(|ids| ids.contains(id));
             if query.detail != Detail::Names {
-                let is_in_scope = |id: &SnapshotId| in_scope.as_ref().is_none_or(|ids| ids.contains(id));
                 self.add_summaries(&mut found, &|id| if is_in_scope(id) { query.trust } else { Source::Index }).await?;
             }
             if query.detail == Detail::Full {
                 self.add_holds_and_health(&mut found.snapshots).await?;
+            }
+            if query.scope.best_at_ms.is_some() {
+                let fallbacks = found.fallbacks(&known, &is_in_scope);
+                if !fallbacks.is_empty() {
+                    self.add_summaries(&mut found, &|id| {
+                        if fallbacks.contains(id) { query.trust } else { Source::Index }
+                    })
+                    .await?;
+                }
             }
             Ok(found)
         })
@@ -138,6 +166,10 @@ impl Repository {
                 labels.iter().try_for_each(|label| check_label(label))?;
                 self.label_folders(labels, Selection::Scattered).await?
             }
+            (Folders::Located(infos), _) => infos
+                .iter()
+                .map(|(id, info, stat)| Ok(LabelFolder::of(id.label(), vec![(info.clone(), *stat)])))
+                .collect(),
             (Folders::StartingWith(all, start), _) => {
                 let labels = Vec::from_iter(all.iter().filter(|label| label.starts_with(start)).cloned());
                 self.label_folders(&labels, Selection::AllStartingWith(start)).await?
@@ -146,18 +178,26 @@ impl Repository {
         Ok(Census { folders: folders.into_iter().collect::<Result<_>>()?, strays: Vec::new() })
     }
 
-    /// The snapshots in scope among those that the cache or the index knows; `None` for all. An unknown one is read anyway.
-    async fn resolve_scope(&self, query: &Query<'_>, folders: &[LabelFolder]) -> Result<Option<BTreeSet<SnapshotId>>> {
+    /// The snapshots in scope, or `None` for all, among those that the cache or the index knows, which are returned too. An
+    /// unknown one is read anyway.
+    async fn resolve_scope(
+        &self,
+        query: &Query<'_>,
+        folders: &[LabelFolder],
+    ) -> Result<(Option<BTreeSet<SnapshotId>>, Vec<Arc<Described>>)> {
         let (top, scope) = match &query.folders {
-            Folders::All(top) if query.scope != Scope::ALL => (top, &query.scope),
-            _ => return Ok(None),
+            Folders::All(top) if query.scope != Scope::ALL => {
+                (top, if top.has_misdated { &query.scope.widened() } else { &query.scope })
+            }
+            _ => return Ok((None, Vec::new())),
         };
         if top.has_index {
             self.consult_index(folders).await;
         }
         let has_names = scope.databases.as_ref().is_some_and(|names| !names.is_empty());
         let archived = if top.has_renames && has_names { self.archived_in(scope).await? } else { BTreeSet::new() };
-        Ok(Some(scope.select(self.known_infos(folders).iter().map(|one| &one.summary).collect(), &archived)))
+        let known = self.known_infos(folders);
+        Ok((Some(scope.select(known.iter().map(|one| &one.summary).collect(), &archived)), known))
     }
 
     /// Leaves out the snapshots that were dropped after their folder was listed.
@@ -166,18 +206,22 @@ impl Repository {
         let describe = |mut listed: Listed| {
             async move {
                 let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
-                let Some((info, stat)) = infos.get(&id) else { return Ok(Some(listed)) };
+                let Some((info, stat)) = infos.get(&id).filter(|_| listed.damage.is_none()) else {
+                    return Ok(Some(listed));
+                };
                 match unless_transient(self.describe_info(&id, info, *stat, trust(&id)).await)? {
                     Ok(described) => listed.summary = Some(described.summary.clone()),
                     Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                    Err(error) => listed.damage = Some(error),
+                    Err(error) => (listed.summary, listed.damage) = (None, Some(error)),
                 }
                 Ok::<_, Error>(Some(listed))
             }
             .boxed()
         };
+        let count = found.snapshots.len();
         let mut all =
             stream::iter(std::mem::take(&mut found.snapshots)).map(describe).buffered(MAX_CONCURRENT_READS).boxed();
+        found.snapshots.reserve_exact(count);
         while let Some(listed) = all.try_next().await? {
             found.snapshots.extend(listed);
         }
@@ -185,7 +229,9 @@ impl Repository {
     }
 
     async fn add_holds_and_health(&self, all: &mut [Listed]) -> Result<()> {
-        let (holds, mut health) = (self.holds().await?, self.health().await?.snapshots);
+        let ids =
+            all.iter().map(|one| SnapshotId::new(&one.entry.label, &one.entry.timestamp)).collect::<Result<_>>()?;
+        let (holds, mut health) = (self.holds().await?, self.health_of(Wanted::Only(&ids)).await?.snapshots);
         for listed in all {
             let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
             (listed.held, listed.health) = (holds.contains(&id), health.remove(&id).unwrap_or_default());

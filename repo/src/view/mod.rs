@@ -12,17 +12,20 @@ pub use scope::Scope;
 
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::{SnapshotId, SnapshotObject};
+use crate::format::root::Root;
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
 use crate::format::tally::Tally;
 use crate::read::census::TopLevel;
 use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
 use crate::repository::Repository;
-use crate::repository::objects::Stat;
+use crate::repository::objects::{Stat, if_present, read_many, unless_transient};
 use crate::repository::shelf::Source;
 use coffer_stdx::{Error, Result};
+use futures::FutureExt;
 use list::{Detail, Folders, Listed, Query};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 /// A repository whose labels are listed, so that the caller can size its timeout for the rest.
 #[derive(Debug)]
@@ -38,6 +41,8 @@ pub struct Labels {
 pub struct Infos {
     repository: Repository,
     objects: BTreeMap<SnapshotId, (SnapshotObject, Stat)>,
+    /// What the infos that [`Infos::read`] has read refer to.
+    roots: Mutex<BTreeMap<SnapshotId, Root>>,
 }
 
 impl Repository {
@@ -59,6 +64,36 @@ impl Repository {
     /// Like [`Repository::summaries`], with the cache and the caveat of [`Labels::in_scope`].
     pub async fn cached_summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
         Ok(self.list(Query { trust: Source::Recent, ..Query::fresh(Folders::Labels(labels)) }).await?.snapshots)
+    }
+
+    /// Like [`Repository::summaries`] of the labels of these snapshots, for callers that poll. It reads each info, but lists
+    /// the label only every 15 minutes while that succeeds.
+    pub async fn poll_snapshots(&self, ids: Vec<SnapshotId>) -> Result<Vec<Listed>> {
+        let cache = self.summary_cache.as_ref();
+        let located =
+            Vec::from_iter(ids.iter().filter_map(|id| cache?.located(id).map(|(info, stat)| (id.clone(), info, stat))));
+        let mut all = Vec::new();
+        if !located.is_empty() {
+            all = self.list(Query::fresh(Folders::Located(located))).await?.snapshots;
+        }
+        let intact = BTreeSet::from_iter(all.iter().filter_map(|one| Some(&one.summary.as_ref()?.id)));
+        let labels = BTreeSet::from_iter(ids.iter().filter(|id| !intact.contains(id)).map(|id| id.label().to_owned()));
+        if !labels.is_empty() {
+            all.retain(|one| !labels.contains(&one.entry.label));
+            let found = self.list(Query::fresh(Folders::Labels(labels.into_iter().collect()))).await?;
+            cache.inspect(|cache| cache.record_located(found.infos));
+            all.extend(found.snapshots);
+        }
+        Ok(all)
+    }
+
+    /// The snapshots with these labels, and the info of each complete one. Reads nothing.
+    pub(crate) async fn names_of(
+        &self,
+        labels: Vec<String>,
+    ) -> Result<(Vec<Listed>, BTreeMap<SnapshotId, (SnapshotObject, Stat)>)> {
+        let found = self.list(Query { detail: Detail::Names, ..Query::fresh(Folders::Labels(labels)) }).await?;
+        Ok((found.snapshots, found.infos))
     }
 
     /// The snapshots of one label or of all, and the unreadable entries that may be snapshots or holds.
@@ -90,8 +125,14 @@ impl Labels {
     /// For up to 15 minutes it can miss damage to an `__info_` object in `scope` that changed neither its size nor its
     /// modification time, unless a verification or another read has found it.
     pub async fn in_scope(self, scope: &Scope) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        self.with_infos(scope).await.map(|(listed, strays, _)| (listed, strays))
+    }
+
+    /// Like [`Labels::in_scope`], with the means to check the snapshots outside the scope.
+    pub async fn with_infos(self, scope: &Scope) -> Result<(Vec<Listed>, Vec<Stray>, Infos)> {
         let query = Query { scope: scope.clone(), trust: Source::Recent, ..Query::fresh(Folders::All(self.top)) };
-        Ok(self.repository.list(query).await?.with_strays())
+        let found = self.repository.list(query).await?;
+        Ok((found.snapshots, found.strays, Infos::new(self.repository, found.infos)))
     }
 
     /// The readable snapshots, without checking any that the cache or the index knows. For choices that are checked later.
@@ -106,16 +147,41 @@ impl Labels {
     pub async fn starting_with(self, start: &str) -> Result<(Vec<Listed>, Infos)> {
         let query = Query { trust: Source::Known, ..Query::fresh(Folders::StartingWith(self.top.labels, start)) };
         let found = self.repository.list(query).await?;
-        Ok((found.snapshots, Infos { repository: self.repository, objects: found.infos }))
+        Ok((found.snapshots, Infos::new(self.repository, found.infos)))
     }
 }
 
 impl Infos {
+    fn new(repository: Repository, objects: BTreeMap<SnapshotId, (SnapshotObject, Stat)>) -> Infos {
+        Infos { repository, objects, roots: Mutex::default() }
+    }
+
+    /// Those of the listed snapshots `ids` whose info cannot be read, with the reason. A read of the last 15 minutes counts.
+    pub async fn unreadable(&self, ids: Vec<SnapshotId>) -> Result<Vec<(SnapshotId, Error)>> {
+        let check = |id: SnapshotId| {
+            async move {
+                let Some((info, stat)) = self.objects.get(&id) else { return Ok(None) };
+                let read = if_present(self.repository.describe_info(&id, info, *stat, Source::Recent).await);
+                Ok(unless_transient(read)?.err().map(|error| (id, error)))
+            }
+            .boxed()
+        };
+        Ok(read_many(ids, check).await?.into_iter().flatten().collect())
+    }
+
+    /// What a snapshot refers to, by a read of its info since the listing.
+    pub(crate) async fn root(&self, id: &SnapshotId) -> Result<Root> {
+        let known = self.roots.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        if let Some(root) = known { Ok(root) } else { Root::of(&self.read(id).await?.0) }
+    }
+
     /// Reads a listed snapshot's info and tally from the storage. If that fails for good, the next listing reads it again.
     pub async fn read(&self, id: &SnapshotId) -> Result<(SnapshotInfo, Tally)> {
         let (object, _) =
             self.objects.get(id).ok_or_else(|| Error::not_found(format!("snapshot {id} was not listed")))?;
         let stored = self.repository.read_listed(id, object).await?;
+        let root = Root::of(&stored.info).ok().map(|root| (id.clone(), root));
+        self.roots.lock().unwrap_or_else(PoisonError::into_inner).extend(root);
         Ok((stored.info, stored.tally.unwrap_or_default()))
     }
 }

@@ -6,7 +6,6 @@ use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::outline::Outline;
 use crate::format::pack::FOOTER_BYTES;
 use crate::protect::intent::Intent;
-use crate::read::health::Health;
 use crate::repository::Repository;
 use crate::repository::objects::Packs;
 use coffer_stdx::Result;
@@ -39,7 +38,7 @@ pub(crate) struct Listing {
 #[derive(Debug)]
 pub(crate) struct Unusable {
     pub(crate) deletions: Intent,
-    health: Health,
+    damaged: BTreeSet<PackId>,
 }
 
 impl Usage {
@@ -90,7 +89,7 @@ impl References {
     /// Packs that are missing, truncated, damaged or about to be deleted.
     /// The result is free of races only if `known` was read before `stored`.
     pub(crate) fn unusable(&self, known: &Unusable, stored: &Packs) -> BTreeSet<PackId> {
-        let is_rejected = |pack: &PackId| known.deletions.covers(pack) || known.health.packs.contains_key(pack);
+        let is_rejected = |pack: &PackId| known.deletions.covers(pack) || known.damaged.contains(pack);
         self.packs.keys().copied().filter(is_rejected).chain(self.missing(stored)).collect()
     }
 
@@ -103,8 +102,8 @@ impl References {
 
 impl Repository {
     pub(crate) async fn unusable_objects(&self) -> Result<Unusable> {
-        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.recorded_health())?;
-        Ok(Unusable { deletions, health })
+        let (deletions, damaged) = futures::try_join!(self.pending_deletions(), self.damaged_packs())?;
+        Ok(Unusable { deletions, damaged })
     }
 
     /// Reads a part, and shows each record to `visit`, which collects what it needs in an `S`.

@@ -231,7 +231,7 @@ async fn the_check_before_an_expiry_notices_that_a_segment_has_lost_its_end() {
             .quick_checks()
             .await
             .unwrap()
-            .first_damage(sample::id().label(), &repository.archives().await.unwrap(), &|_| ())
+            .first_damage(sample::id().label(), &repository.archives().await.unwrap())
             .await
             .unwrap()
     };

@@ -36,6 +36,7 @@ checks! {
     PointRestored 5 10 "a listed point restores",
     AnyTime 10 15 "a time outside the listed points is restored or refused as documented",
     Shortfall 200 0 "a restore that ends before its time warns",
+    Surveys 5 10 "a restore plans the same with and without the whole history",
     InPlace 30 20 "a restore replaces a live database",
     Attached 20 10 "an attached snapshot has its rows",
     ReadOnly 25 0 "a READ ONLY repository refuses a write",

@@ -29,7 +29,7 @@ pub(crate) fn repository_named(name: &str) -> &'static str {
     REPOSITORIES.into_iter().find(|repository| name.starts_with(repository)).expect("the name of a repository")
 }
 
-/// When a pack's data were last downloaded, for whatever purpose.
+/// When an object's data were last downloaded, for whatever purpose.
 pub(crate) fn last_read_ms(repository: &str, path: &str) -> Option<u64> {
     crate::lock(&bucket::named(repository).reads).get(&(folder_of(repository) + path)).copied()
 }

@@ -56,6 +56,7 @@ pub(super) fn next(state: &State, schedule: &Schedule, db: DbId, archive: &Archi
     let end =
         end_of_batch(journal, segment.position, archive.anchors.front().map_or(u64::MAX, |anchor| anchor.position))?;
     let mut batch = empty(&segment.anchor)?;
+    batch.record.earlier_items = (segment.number > 0).then_some(segment.items);
     let mut database =
         state.databases.get(&db).map_or_else(|| Database::new(db, ""), |found| state.finished_part(found));
     for (position, entry) in journal.entries_from(segment.position).rev() {

@@ -95,16 +95,25 @@ impl Duty for ArchiveCopies {
 }
 
 async fn follow(context: &Context, [source, target]: [RepositoryId; 2], db: DbId, copy: &ArchiveCopy) -> Result<bool> {
-    let open = async |id| {
+    let open = async |id, lists_archive: bool| {
         let record = context.repository(id)?;
-        within("it", context.open(&record)).await.context(|| format!("open repository {}", record.name))
+        let opening = if lists_archive { context.open(&record).boxed() } else { context.open_to_add(&record).boxed() };
+        within("it", opening).await.context(|| format!("open repository {}", record.name))
     };
-    let (from, to) = (open(source).await?, open(target).await?);
     let (route, progress) =
         (Route { context, job: JobId(0), source, target }, watch::Sender::new(CopyProgress::default()));
     let mover = BackendMover { route, progress: &progress, turn: copy.wanted.anchor.job.0 };
     let copied = copy.copied.as_ref().map(segments::last_record).transpose()?;
-    let has_arrived =
-        Copier::new(&from, &to, None).follow_archive(copied, segments::last_record(&copy.wanted)?, &mover).await?;
+    let wanted = segments::last_record(&copy.wanted)?;
+    if let Some(copied) = copied.filter(|_| copy.error.is_none()) {
+        let (from, to) = (open(source, false).await?, open(target, false).await?);
+        let has_arrived = Copier::new(&from, &to, None).follow_closely(copied, wanted, &mover).await?;
+        locks::record_refusal(context, target, db, &to).await?;
+        if has_arrived {
+            return Ok(true);
+        }
+    }
+    let (from, to) = (open(source, true).await?, open(target, true).await?);
+    let has_arrived = Copier::new(&from, &to, None).follow_archive(copied, wanted, &mover).await?;
     locks::record_refusal(context, target, db, &to).await.map(|()| has_arrived)
 }

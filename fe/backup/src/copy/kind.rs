@@ -27,6 +27,7 @@ use coffer_repo::Repository;
 use coffer_repo::copy::{Copier, Entry, Leases, Report};
 use coffer_stdx::error::Context as _;
 use coffer_stdx::{ErrorKind, Result};
+use coffer_store::requests::Activity;
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -193,7 +194,7 @@ impl Copying {
         tracing::warn!(job = self.job.id.0, "cannot release the leases of a copy; retrying");
         let (context, job, leases) = (context.clone(), self.job.clone(), Arc::clone(&self.leases));
         let lifetime = Duration::from_secs(context.config.repository_lease_s.get());
-        tokio::spawn(tokio::time::timeout(lifetime, async move {
+        tokio::spawn(Activity::current().scope(tokio::time::timeout(lifetime, async move {
             loop {
                 tokio::time::sleep(RETRY_AFTER).await;
                 let is_over = context.meta.view(|state| state.job_summary(job.id).is_none_or(|job| !job.is_active));
@@ -201,7 +202,7 @@ impl Copying {
                     return;
                 }
             }
-        }));
+        })));
     }
 }
 

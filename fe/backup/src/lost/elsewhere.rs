@@ -52,12 +52,14 @@ impl Elsewhere {
 }
 
 async fn list_others(context: &Context, named: &Listing) -> Vec<(String, Result<Listing>)> {
+    let scope =
+        &context.meta.view(|state| points::own_databases(state, state.extensions().lost.tablets.keys().copied()));
     let mut listings = Vec::new();
     for repository in named.later_state.repositories.values().filter(|one| one.id != named.repository.id) {
         listings.push(
             async move {
                 flush(context, repository.id, None).await;
-                (repository.name.clone(), points::list(context, repository, None).await)
+                (repository.name.clone(), points::list_in(context, repository, scope).await)
             }
             .boxed(),
         );

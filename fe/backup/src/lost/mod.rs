@@ -49,7 +49,8 @@ pub async fn restore(context: &Context, statement: &RestoreLostTablets) -> Resul
     let mut jobs = Vec::new();
     if !databases.is_empty() {
         flush(context, repository.id, statement.database.as_deref()).await;
-        let listing = points::list(context, &repository, None).boxed().await?;
+        let scope = points::own_databases(&state, databases.clone());
+        let listing = points::list_in(context, &repository, &scope).boxed().await?;
         let request = Request {
             context,
             repository: repository.id,

@@ -19,7 +19,7 @@ use crate::restore::submit::point::Search;
 use crate::restore::submit::properties::{self, parse_bool};
 use crate::submit::simulate;
 use choose::Cluster;
-use coffer_fe_cluster::repositories::within;
+use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::account::{Privilege, ROOT, Who};
 use coffer_fe_meta::catalog::cluster_recovery::Takeover;
 use coffer_fe_meta::command::{Command, Extension};
@@ -78,7 +78,8 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     let options = Options::read(statement, zone)?;
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     let asked = &flush(context, record.id, None).await;
-    let (ref listing, mut findings) = points::read(context, &record, &Scope::ALL).boxed().await?;
+    let scope = Scope::ALL.best_at(options.until_ms.unwrap_or(u64::MAX));
+    let (ref listing, mut findings) = points::read(context, &record, &scope).boxed().await?;
     let search =
         Search { listing, asked, until_ms: options.until_ms, is_exact: options.is_exact, objects: &Objects::All };
     let source = Source { context, search, properties: &options.for_jobs };
@@ -134,7 +135,8 @@ async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &
     let weaker = weakening::against_storage(context, record).boxed().await;
     changes.extend(weaker.map(|detail| change("WARNING", "REPOSITORY", &record.name, detail)));
     let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes, findings).boxed().await?;
-    changes.extend(doubts(&cluster, &listing.snapshots, &listing.strays, oldest_ms, options.until_ms));
+    let unreadable = unreadable_rivals(&cluster, listing, oldest_ms, options.until_ms).boxed().await?;
+    changes.extend(doubts(&cluster, &unreadable, &listing.strays));
     changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, Dating::at(&listing.state, now_ms())));
     changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
     Ok(Recovery { accounts, steps, changes })
@@ -225,14 +227,40 @@ fn plan_accounts(
     Ok((command, plan.changes))
 }
 
-/// What the repository leaves uncertain about the cluster as a whole. `oldest_ms` is the oldest state of a database.
-fn doubts(
+/// The label and the problem of each unreadable snapshot that may be newer than `oldest_ms`, the oldest state of a database.
+async fn unreadable_rivals(
     cluster: &Cluster<'_>,
-    listed: &[Listed],
-    strays: &[Stray],
+    listing: &Listing,
     oldest_ms: u64,
     until_ms: Option<u64>,
-) -> Vec<Change> {
+) -> Result<Vec<(String, String)>> {
+    // Without a list of databases, a snapshot of any age may be the only one of its database.
+    let oldest = cluster.catalog().map(|(_, listed_ms)| timestamp_text(oldest_ms.min(listed_ms)));
+    let (until, mut found, mut described) = (until_ms.map(timestamp_text), Vec::new(), Vec::new());
+    for Listed { entry, summary, damage, .. } in &listing.snapshots {
+        if entry.status == SnapshotStatus::Incomplete
+            || oldest.as_ref() > Some(&entry.timestamp)
+            || until.as_ref().is_some_and(|until| entry.timestamp > *until)
+        {
+            continue;
+        }
+        match summary {
+            Some(summary) => described.push(summary.id.clone()),
+            None => found.push((
+                entry.label.clone(),
+                damage.as_ref().map_or("it has more than one info file", Error::message).to_owned(),
+            )),
+        }
+    }
+    // The listing may have taken some of these from the index.
+    let decayed = within_more("the repository", points::READ_TIMEOUT, listing.infos.unreadable(described)).await?;
+    found.extend(decayed.into_iter().map(|(id, error)| (id.label().to_owned(), error.message().to_owned())));
+    found.sort();
+    Ok(found)
+}
+
+/// What the repository leaves uncertain about the cluster as a whole.
+fn doubts(cluster: &Cluster<'_>, rivals: &[(String, String)], strays: &[Stray]) -> Vec<Change> {
     let unlisted = "so empty databases are not restored, and dropped ones are";
     let (action, detail) = match (&cluster.global, cluster.catalog()) {
         (Some((global, _)), Some((_, at_ms))) => (
@@ -264,16 +292,7 @@ fn doubts(
             format!("it may be newer than what is restored, but cannot be read: {why}"),
         ));
     };
-    // Without a list of databases, a snapshot of any age may be the only one of its database.
-    let oldest = cluster.catalog().map(|(_, listed_ms)| timestamp_text(oldest_ms.min(listed_ms)));
-    let until = until_ms.map(timestamp_text);
-    for one in listed.iter().filter(|one| one.summary.is_none() && one.entry.status != SnapshotStatus::Incomplete) {
-        if oldest.as_ref() <= Some(&one.entry.timestamp)
-            && until.as_ref().is_none_or(|until| one.entry.timestamp <= *until)
-        {
-            unreadable(&one.entry.label, one.damage.as_ref().map_or("it has more than one info file", Error::message));
-        }
-    }
+    rivals.iter().for_each(|(label, problem)| unreadable(label, problem));
     cluster.unreadable.iter().for_each(|(global, error)| unreadable(global.id.label(), error.message()));
     strays.iter().for_each(|stray| unreadable(&stray.name, &stray.problem));
     found

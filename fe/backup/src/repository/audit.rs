@@ -6,12 +6,13 @@ use crate::dating::Dating;
 use crate::repository::findings::{self, Recorded};
 use crate::repository::points::{self, READ_TIMEOUT};
 use coffer_fe_cluster::repositories::within_more;
+use coffer_fe_cluster::segments;
 use coffer_fe_meta::catalog::archive::Archive;
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
-use coffer_repo::points::Scope;
 use coffer_repo::view;
 use coffer_stdx::Result;
 use futures::FutureExt;
@@ -32,7 +33,8 @@ pub(crate) async fn audit(context: &Context, id: RepositoryId) -> Result<Vec<Str
 }
 
 async fn record_all(context: &Context, id: RepositoryId) -> Result<Recorded> {
-    let (listing, findings) = points::read(context, &context.repository(id)?, &view::Scope::ALL).await?;
+    let (listing, findings) =
+        points::read(context, &context.repository(id)?, &view::Scope::ALL.best_at(u64::MAX)).await?;
     listing.record(context, findings).await
 }
 
@@ -93,12 +95,15 @@ impl Duty for AfterEvents {
 pub(crate) struct Bases {
     pub(crate) context: Context,
     /// When each [`position`] was checked.
-    pub(crate) checked: Arc<Mutex<BTreeMap<(JobId, u64), Instant>>>,
+    pub(crate) checked: Arc<Mutex<BTreeMap<Position, Instant>>>,
 }
 
-/// How far an archive has come: the backup job that started its open segment, and the number of that segment's last record.
-fn position(archive: &Archive) -> Option<(JobId, u64)> {
-    archive.segment.as_ref().filter(|_| archive.has_base).map(|open| (open.anchor.job, open.number))
+/// The backup job that started a timeline, and the journal position after its last record.
+type Position = (Option<JobId>, u64);
+
+/// How far an archive has come. The new segments of an idle database do not move it.
+fn position(archive: &Archive) -> Option<Position> {
+    archive.segment.as_ref().filter(|_| archive.has_base).map(|open| (archive.first_job, open.position))
 }
 
 impl Duty for Bases {
@@ -112,31 +117,40 @@ impl Duty for Bases {
 
     async fn run(self, id: RepositoryId, _: u64) -> Result<()> {
         let (repository, state) = (self.context.repository(id)?, self.context.meta.view(State::clone));
-        let mut due: Vec<_> = state.archives_in(id).map(|(db, _, archive)| (db, archive)).collect();
+        let mut due: Vec<_> = state.archives_in(id).collect();
         let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
         checked().retain(|_, at| at.elapsed() < IDLE_CHECK_INTERVAL);
-        due.retain(|(_, archive)| position(archive).is_some_and(|position| !checked().contains_key(&position)));
+        due.retain(|(.., archive)| position(archive).is_some_and(|position| !checked().contains_key(&position)));
         if !due.is_empty() {
             within_more("the repository", READ_TIMEOUT, check(&self.context, &state, &repository, &due).boxed())
                 .await?;
-            checked().extend(due.iter().filter_map(|(_, archive)| Some((position(archive)?, Instant::now()))));
-            self.context.state_of(id).record_audit(&state, due.iter().map(|(db, _)| *db));
+            checked().extend(due.iter().filter_map(|(.., archive)| Some((position(archive)?, Instant::now()))));
+            self.context.state_of(id).record_audit(&state, due.iter().map(|(db, ..)| *db));
         }
         Ok(())
     }
 }
 
-/// Reads earlier segments only for an archive whose open segment does not restore from its own snapshot.
-async fn check(context: &Context, state: &State, repository: &Repository, archives: &[(DbId, &Archive)]) -> Result<()> {
-    let labels =
-        archives.iter().filter_map(|(_, archive)| Some(archive.segment.as_ref()?.anchor.label.clone())).collect();
-    let open = context.open(repository).await?;
-    let found = open.recovery_points(&open.cached_summaries(labels).await?, Scope::Listed).await?;
-    for (db, archive) in archives {
-        if found.database(&state.cluster_id, db.0).is_none_or(|database| findings::gap(archive, database).is_some()) {
-            let name = archive.segment.as_ref().map(|open| open.anchor.database.as_str());
-            points::list(context, repository, name).await?;
-        }
+/// Lists the repository only for the archives whose last records do not restore from one of their last snapshots.
+async fn check(
+    context: &Context,
+    state: &State,
+    repository: &Repository,
+    archives: &[(DbId, &Schedule, &Archive)],
+) -> Result<()> {
+    let mut ends = Vec::new();
+    for (db, schedule, archive) in archives {
+        let Some(open) = &archive.segment else { continue };
+        ends.push((segments::head(state, schedule, *db, &open.anchor)?, segments::last_record(open)?));
+    }
+    let found = context.open(repository).await?.points_leading_to(ends).await?;
+    let mut doubtful = archives.to_vec();
+    doubtful.retain(|(db, _, archive)| {
+        found.database(&state.cluster_id, db.0).is_none_or(|database| findings::gap(archive, database).is_some())
+    });
+    if !doubtful.is_empty() {
+        let scope = points::own_databases(state, doubtful.iter().map(|(db, ..)| *db)).best_at(u64::MAX);
+        points::list_in(context, repository, &scope).await?;
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long one statement may spend deleting. Repeating the statement continues the work.
+/// How long a deletion may go without an answer from the storage. Repeating the statement continues the work.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// DROP SNAPSHOT. Returns the warnings.
@@ -35,11 +35,13 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     let (open, chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
     let by = Statement { context, repository: &repository, open: &open, weakens: !chosen.are_unfinished };
     let removing = open.drop_planned(&chosen, &by).boxed();
-    let late = |_| {
+    let late = || {
         let limit = REMOVE_TIMEOUT.as_secs();
-        Error::timeout(format!("snapshot '{label}' is not completely removed after {limit} s; run the statement again"))
+        Error::timeout(format!(
+            "snapshot '{label}' is not completely removed, because the storage was silent for {limit} s; run the statement again"
+        ))
     };
-    let dropped = tokio::time::timeout(REMOVE_TIMEOUT, removing).await.map_err(late)??;
+    let dropped = coffer_stdx::progress::timeout(REMOVE_TIMEOUT, removing).await.ok_or_else(late)??;
     let unchecked =
         |error| vec![format!("Cannot check that the archive is still restorable: {error}; run SHOW ARCHIVE")];
     let mut warnings = Box::pin(super::audit::audit(context, repository.id)).await.unwrap_or_else(unchecked);

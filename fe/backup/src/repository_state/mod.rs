@@ -61,6 +61,7 @@ impl RepositoryStates {
     /// Releases the connections and keys of the repositories that are no longer in the catalog.
     pub(crate) fn forget_dropped(&self, state: &State) {
         lock(&self.by_id).retain(|id, _| state.repositories.contains_key(id));
+        self.summaries.retain_repositories(|id| state.repositories.contains_key(&RepositoryId(id)));
     }
 }
 

@@ -48,7 +48,8 @@ async fn confirm(open: &Repository, job: &RestoreJob, damage: &Error, may_write:
 async fn advice(context: &Context, job: &RestoreJob, damage: &Error) -> Result<String> {
     let (repository, id) = (context.repository(job.repository)?, SnapshotId::new(&job.label, &job.timestamp)?);
     let found = confirm(&context.open(&repository).await?, job, damage, !repository.read_only).await?;
-    let listing = points::list(context, &repository, None).boxed().await?;
+    let listing =
+        points::list(context, &repository, found.databases.first().map(|one| one.database.as_str())).boxed().await?;
     let failed = listing.points.iter().find(|point| point.snapshot == id && !point.is_range());
     let database = failed.and_then(|point| listing.points.database(&point.cluster_id, point.database_id));
     let Some((failed, mut database)) = failed.zip(database.cloned()) else { return Ok(NO_ADVICE.to_owned()) };

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 
 /// The wait after a failure, unless another backup finishes.
 const RETRY_MS: u64 = 60_000;
-const MAX_LABELS_PER_JOB: usize = 1_000;
+const MAX_LABELS_PER_JOB: usize = 2_000;
 
 pub(super) fn needs_job(copies: &ScheduleCopies, plan: &mut Plan<'_, impl Ord + Clone>) -> bool {
     let has_waited =

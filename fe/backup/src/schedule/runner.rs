@@ -16,6 +16,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_stdx::retry::Policy;
 use coffer_stdx::time::now_ms;
+use coffer_store::requests::Activity;
 
 /// Serves either the first repositories of all schedules, or their copies.
 #[derive(Clone)]
@@ -38,7 +39,9 @@ impl Duty for Schedules {
             Step::Start { database, ticket } => start(&context, &task, database, *ticket, planned_ms).await?,
             Step::Copy => return copy(&context, &task).await,
             Step::Verify => verify(&context, &task, role, planned_ms).await?,
-            Step::Retain { .. } => retention::pass::run(&context, &task.schedule, role).await?,
+            Step::Retain { .. } => {
+                Activity::Retention.scope(retention::pass::run(&context, &task.schedule, role)).await?
+            }
         };
         is_complete.then_some(()).ok_or_else(|| Error::conflict("the step is incomplete"))
     }

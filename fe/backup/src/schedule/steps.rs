@@ -3,6 +3,7 @@
 use super::destination::{Destination, Due, Role};
 use super::timing::next_slot;
 use super::{copies, rotation};
+use crate::job::lease::is_active;
 use coffer_fe_meta::catalog::clock::MAX_SKEW_MS;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::schedule::{Schedule, Target};
@@ -21,6 +22,10 @@ const MAX_JOBS_WITH_HALTED: usize = 16;
 const MAX_RETENTION_PASSES: usize = 4;
 /// While a run has many databases to go, their retention waits this long to share a pass, which lists the repository.
 const RETENTION_DELAY_MS: u64 = 60_000;
+/// The same for each database, if that is longer.
+const DELAY_PER_DATABASE_MS: u64 = 500;
+/// A copy waits for the rest of a run only while its backups arrive at least this often.
+const ARRIVAL_INTERVAL_MS: u64 = 5_000;
 /// How long retention waits at most for a running verification.
 const VERIFICATION_WAIT_MS: u64 = 300_000;
 
@@ -114,7 +119,10 @@ fn start_copies(state: &State, destinations: &[Destination<'_>], plan: &mut Plan
     let (occupied, mut due) = (occupied(plan), Vec::new());
     for one in destinations.iter().filter(|one| !occupied.contains(&one.schedule.id)) {
         let task = Task { schedule: one.schedule.id.clone(), step: Step::Copy };
-        if let Some(copies) = one.copies.filter(|copies| copies::needs_job(copies, plan) && plan.is_ready(&task)) {
+        if let Some(copies) = one
+            .copies
+            .filter(|copies| copies::needs_job(copies, plan) && plan.is_ready(&task) && !awaits_backups(*one, plan))
+        {
             due.push((copies.job, task));
         }
     }
@@ -131,7 +139,26 @@ fn awaits_run(one: Destination<'_>, since_ms: u64, plan: &mut Plan<'_, Task>) ->
     let is_verified_later = one.schedule.spec.verifies() && one.rotation().backups > 0 && !one.has_whole_run();
     (to_go.count() > MAX_JOBS_PER_SCHEDULE || is_verified_later)
         && since_ms <= plan.now_ms()
-        && !plan.has_reached(since_ms + RETENTION_DELAY_MS)
+        && !plan.has_reached(since_ms + delay_ms(one.schedule))
+}
+
+fn delay_ms(schedule: &Schedule) -> u64 {
+    RETENTION_DELAY_MS.max(DELAY_PER_DATABASE_MS * schedule.targets.len() as u64)
+}
+
+/// Whether a copy should wait for more of a run of many databases. Each COPY job is followed by a retention pass and a
+/// verification, which list the repository.
+fn awaits_backups(one: Destination<'_>, plan: &mut Plan<'_, Task>) -> bool {
+    let (targets, arrivals) = (&one.schedule.targets, || {
+        one.copies.iter().flat_map(|copies| copies.pending.values().flatten()).map(|backup| backup.finished_ms)
+    });
+    let Some((first_ms, last_ms)) = arrivals().min().zip(arrivals().max()) else { return false };
+    targets.len() > MAX_JOBS_PER_SCHEDULE
+        && targets
+            .values()
+            .any(|target| target.ticket.is_some() || target.job.is_some_and(|job| is_active(one.state, job)))
+        && last_ms <= plan.now_ms()
+        && !plan.has_reached((first_ms + delay_ms(one.schedule)).min(last_ms + ARRIVAL_INTERVAL_MS))
 }
 
 /// Whether retention should wait for the verification of the same run, which may find damage or verify the newest

@@ -2,7 +2,7 @@
 
 use super::coverage::{self, Candidate, Health, Newest, Observed};
 use super::global::Place;
-use super::newest::{find_newest_of, look_up_all, lost_globals};
+use super::newest::{Caller, find_newest_of, look_up_all, lost_globals};
 use super::unreadable::Scans;
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
@@ -61,13 +61,13 @@ fn inputs(state: &State, database: &Database) -> Inputs {
 impl Monitor {
     /// Looks up each database's newest backup in its repository now.
     pub async fn fresh(&self, context: &Context, state: &State) -> BTreeMap<DbId, Health> {
-        self.look_up(context, state, state.databases.values().collect()).await;
+        self.look_up(context, state, state.databases.values().collect(), Caller::Statement).await;
         self.known_of(context, state, state.databases.values().collect(), Duration::ZERO).await
     }
 
     /// Like [`Monitor::fresh`], for one database.
     pub async fn fresh_of(&self, context: &Context, state: &State, database: &Database) -> BTreeMap<DbId, Health> {
-        self.look_up(context, state, vec![database]).await;
+        self.look_up(context, state, vec![database], Caller::Statement).await;
         self.known_of(context, state, vec![database], Duration::ZERO).await
     }
 
@@ -110,13 +110,14 @@ impl Monitor {
 
     async fn look_up_outdated(&self, context: &Context, state: &State) {
         let outdated = state.databases.values().filter(|database| !self.is_recent(state, database)).collect();
-        self.look_up(context, state, outdated).await;
+        self.look_up(context, state, outdated, Caller::Poller).await;
     }
 
-    async fn look_up(&self, context: &Context, state: &State, databases: Vec<&Database>) {
+    async fn look_up(&self, context: &Context, state: &State, databases: Vec<&Database>, caller: Caller) {
         let at = Instant::now();
         let globals = async { if databases.is_empty() { BTreeSet::new() } else { lost_globals(context, state).await } };
-        let (mut found, lost_globals) = futures::join!(find_newest_of(context, state, &databases), globals.boxed());
+        let (mut found, lost_globals) =
+            futures::join!(find_newest_of(context, state, &databases, caller), globals.boxed());
         let lost_globals = Arc::new(lost_globals);
         let mut supplements = Vec::new();
         for (db, newest) in &found {
@@ -124,12 +125,12 @@ impl Monitor {
             supplements.extend(backups.into_iter().map(|backup| (*db, backup)));
         }
         let mut gone: BTreeMap<DbId, Vec<Candidate>> = BTreeMap::new();
-        for (db, backup, listed) in look_up_all(context, state, supplements).await {
+        for (db, backup, listed) in look_up_all(context, state, supplements, caller).await {
             gone.entry(db).or_default().extend(listed.is_none().then_some(backup));
         }
         let copies =
             databases.iter().flat_map(|db| coverage::copies(state, db).into_iter().map(|copy| (db.id, copy))).collect();
-        for (db, copy, listed) in look_up_all(context, state, copies).await {
+        for (db, copy, listed) in look_up_all(context, state, copies, caller).await {
             let is_intact =
                 matches!(listed, Some(Ok(listed)) if listed.damage.is_none() && listed.health.damage().is_none());
             gone.entry(db).or_default().extend((!is_intact).then_some(copy));

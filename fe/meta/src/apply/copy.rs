@@ -117,7 +117,8 @@ fn log_copies(state: &mut State, schedule: &String, job: &CopyJob, end: &CopyEnd
 
 fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &CopyEnd, tried: &BTreeSet<String>) {
     let has_retention = has_retention(state, schedule);
-    let verifies = state.rules >= LOSSES && state.schedules.get(schedule).is_some_and(|found| found.spec.verifies());
+    let counts_for_verification = state.rules >= crate::feature_version::CLAIMS
+        || state.rules >= LOSSES && state.schedules.get(schedule).is_some_and(|found| found.spec.verifies());
     let Some(copies) = state.resilience.schedule_copies.get_mut(schedule) else { return };
     for (db, mut backups) in std::mem::take(&mut copies.pending) {
         for backup in backups.extract_if(.., |backup| end.copied.contains_key(&backup.label)) {
@@ -144,7 +145,7 @@ fn record_outcome(state: &mut State, schedule: &String, job: &CopyJob, end: &Cop
         |error: &JobError| Failure::new(&format!("job {}: {}", job.id, error.message), job.finished_ms.unwrap_or(0));
     copies.error = end.error.as_ref().filter(|_| !copies.pending.is_empty()).map(failure);
     copies.is_retention_due |= has_retention && !end.copied.is_empty();
-    copies.rotation.backups += if verifies { end.copied.len() as u64 } else { 0 };
+    copies.rotation.backups += if counts_for_verification { end.copied.len() as u64 } else { 0 };
 }
 
 /// Lets the schedule's retention expire the copy of a backup.

@@ -414,12 +414,14 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
 /// Records a successful backup of `database`, and makes the schedule's retention and verification due.
 fn record_success(state: &mut State, id: &str, database: &str, success: Success) {
     let has_former_copies = state.resilience.has_former_copies(id);
+    // Setting `verify_every` later then starts the first verification at once.
+    let always_counts = state.rules >= feature_version::CLAIMS;
     let Ok(schedule) = known(state, id) else { return };
     let Some(target) = schedule.targets.get_mut(database) else { return };
     (target.success, target.error) = (Some(success), None);
     // Run retention even without a policy if an earlier run failed, just to clear that error.
     target.retention_pending = schedule.spec.has_retention() || has_former_copies || schedule.retention_error.is_some();
-    schedule.rotation.backups += u64::from(schedule.spec.verifies());
+    schedule.rotation.backups += u64::from(always_counts || schedule.spec.verifies());
 }
 
 pub(super) fn follow_rename(state: &mut State, old: &str, new: &str) {

@@ -117,7 +117,10 @@ impl<D: Duty> Scheduled for Running<D> {
         let planned_ms = now_ms();
         let decision = self.agenda.plan(planned_ms, elapsed_ms, |plan| {
             if catch_unwind(AssertUnwindSafe(|| self.duty.plan(state, plan))).is_err() {
-                tracing::error!(duty = std::any::type_name::<D>(), "planning panicked; the other duties go on");
+                tracing::error!(
+                    duty = std::any::type_name::<D>().trim_end_matches('>'),
+                    "planning panicked; the other duties go on"
+                );
             }
         });
         self.tasks.values().filter(|(key, _)| decision.stop.contains(key)).for_each(|(_, task)| task.abort());

@@ -88,9 +88,10 @@ fn activity(state: &State, schedule: &Schedule) -> &'static str {
         "COPYING"
     } else if schedule.pending_retention().next().is_some() || copies.is_some_and(|copies| copies.is_retention_due) {
         "EXPIRING"
-    } else if schedule.rotation.job.and_then(|job| state.job(job)).is_some_and(|job| job.is_active())
-        || (schedule.spec.verifies() && schedule.rotation.backups > 0)
-        || drills.any(|(job, _)| state.job(*job).is_some_and(|job| job.is_active()))
+    } else if copies.map(|copies| &copies.rotation).into_iter().chain([&schedule.rotation]).any(|rotation| {
+        rotation.job.and_then(|job| state.job(job)).is_some_and(|job| job.is_active())
+            || schedule.spec.verifies() && rotation.backups > 0
+    }) || drills.any(|(job, _)| state.job(*job).is_some_and(|job| job.is_active()))
     {
         "VERIFYING"
     } else {

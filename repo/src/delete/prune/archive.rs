@@ -10,7 +10,7 @@ use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
 use crate::repository::advice::PruneAdvice;
-use crate::repository::objects::{Packs, concurrently, unless_transient};
+use crate::repository::objects::{Packs, concurrently, read_many, unless_transient};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream, try_join};
@@ -18,7 +18,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Segments that are deleted together. The paths of their objects are in memory, up to some 40,000 for each.
-pub(super) const SEGMENTS_AT_ONCE: usize = 16;
+const SEGMENTS_AT_ONCE: usize = 16;
+/// The same for segments with at most [`SHORT_RECORDS`] records.
+const SHORT_AT_ONCE: usize = 256;
+const SHORT_RECORDS: u64 = 1_000;
 /// Snapshots whose metadata is in memory together.
 const CHECKED_AT_ONCE: usize = 8;
 /// A copy writes a cut marker before the segment, so a younger one stays without its segment.
@@ -48,6 +51,15 @@ pub(super) struct ListedSegment {
     objects: Vec<String>,
 }
 
+/// Splits the `expired` segments into the groups that are deleted together, and keeps their order.
+pub(super) fn batches(all: &Segments, expired: &[PackPrefix]) -> Vec<Vec<PackPrefix>> {
+    let short = all.readable.iter().filter(|one| one.is_closed && one.known_last < SHORT_RECORDS);
+    let short = BTreeSet::from_iter(short.map(|one| one.head.id));
+    let size =
+        |some: &[PackPrefix]| if some.iter().all(|id| short.contains(id)) { SHORT_AT_ONCE } else { SEGMENTS_AT_ONCE };
+    expired.chunks(SHORT_AT_ONCE).flat_map(|some| some.chunks(size(some))).map(<[_]>::to_vec).collect()
+}
+
 impl Repository {
     /// Lets prunes through this handle consult `advice`.
     pub fn with_prune_advice(mut self, advice: Arc<dyn PruneAdvice>) -> Repository {
@@ -56,7 +68,7 @@ impl Repository {
     }
 
     pub(super) fn with_promises(&self, mut segments: Segments) -> Segments {
-        for Segment { head, .. } in &mut segments.readable {
+        for head in segments.newest_heads() {
             if let Some(promised_ms) = self.prune_advice.as_ref().and_then(|advice| advice.promised_ms(head)) {
                 (head.retention_ms, head.is_promised) = (head.retention_ms.max(promised_ms), true);
             } else if head.is_promised {
@@ -92,7 +104,7 @@ impl Repository {
             let readers = || leases().filter(|lease| lease.reads.contains(id));
             let is_leased = readers().any(|lease| !lease.is_of_attachment());
             let is_lingering = self.prune_advice.as_ref().is_some_and(|advice| advice.is_lingering(id));
-            let is_open = self.open_segments.iter().any(|(head, _)| head.id == segment.head.id);
+            let is_open = self.open_segments.contains_key(&segment.head.id);
             match (has(ObjectKind::Info), has(ObjectKind::Drop)) {
                 (true, false) if is_leased && !is_damaged => Base::LeasedIntact,
                 _ if is_leased => Base::Leased,
@@ -169,7 +181,7 @@ impl Repository {
     ) -> Result<Vec<ListedSegment>> {
         let list =
             |id: PackPrefix| async move { Ok((id, self.entries_in(&self.layout.segment(id), true).await?)) }.boxed();
-        let listed = concurrently(ids.to_vec(), list).await?;
+        let listed = read_many(ids.to_vec(), list).await?;
         // The last record is locked at least as long as the rest.
         let last_record = |(id, entries): &(PackPrefix, Vec<Entry>)| {
             let last = entries.iter().filter_map(|entry| self.layout.parse_record(*id, entry.path())).max();
@@ -202,8 +214,9 @@ impl Repository {
         let markers = Vec::from_iter(ids.iter().map(|id| layout.segment_expiry(*id)));
         let mut last = Vec::from_iter(ids.iter().map(|id| layout.cut_marker(*id)));
         if self.deletes_in_bulk() {
+            let is_marker = BTreeSet::from_iter(&markers);
             let objects =
-                segments.into_iter().flat_map(|segment| segment.objects).filter(|path| !markers.contains(path));
+                segments.into_iter().flat_map(|segment| segment.objects).filter(|path| !is_marker.contains(path));
             let (packs, records): (Vec<_>, Vec<_>) = objects.partition(|path| layout.parse_pack(path).is_some());
             self.delete_all(packs).await?;
             self.delete_all(records).await?;
@@ -252,7 +265,7 @@ impl Repository {
     }
 
     async fn mark_expired(&self, id: PackPrefix) -> Result<()> {
-        self.summary_cache.iter().for_each(|cache| cache.forget_head(id));
+        self.known_segments(|known| known.forget_head(id));
         match self.put_small(&self.layout.segment_expiry(id), b"expired\n".to_vec()).await {
             Err(error) if error.kind() == ErrorKind::NoSpace => Ok(()),
             marked => marked,

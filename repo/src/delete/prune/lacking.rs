@@ -28,7 +28,8 @@ impl Repository {
             async move {
                 Ok(match unless_transient(self.packs_named_by(&id, &part, stat(&id, &part), source).await)? {
                     Ok(named) => {
-                        let absent = Vec::from_iter(named.iter().copied().filter(|pack| !stored.contains(pack)));
+                        let absent =
+                            Vec::from_iter(named.iter().map(|(pack, _)| *pack).filter(|pack| !stored.contains(pack)));
                         (!absent.is_empty()).then_some((id, absent))
                     }
                     // Every prune reports a corrupt part that blocks it, and putting the part back is enough to end that.

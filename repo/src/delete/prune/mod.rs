@@ -37,8 +37,8 @@ struct PrunePlan<'a> {
     scan: Scan,
     orphans: Vec<Orphan>,
     garbage: Garbage,
-    /// The expired segments of the archive.
-    segments: Vec<PackPrefix>,
+    /// The expired segments of the archive, in the groups that are deleted together.
+    segments: Vec<Vec<PackPrefix>>,
     /// The other segments.
     archive: Segments,
     kept: Tally,
@@ -76,7 +76,7 @@ impl PrunePlan<'_> {
     }
 
     async fn prune_segments(&mut self, dry_run: bool) -> Result<()> {
-        for some in self.segments.chunks(archive::SEGMENTS_AT_ONCE) {
+        for some in &self.segments {
             let unlocked = self.repository.tally_segments(some, &mut self.collector.clock, &mut self.kept).await?;
             if !dry_run {
                 self.repository.delete_segments(unlocked, self.archive.has_renames).await?;
@@ -145,7 +145,7 @@ impl Repository {
         let complete: BTreeSet<&SnapshotId> = collector.roots.keys().map(|(id, _)| id).collect();
         let losses = self.lost_holds(&holds, |id| complete.contains(id)).await?;
         let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
-        let going = BTreeSet::from_iter(&expired.segments);
+        let (going, segments) = (BTreeSet::from_iter(&expired.segments), archive::batches(&archive, &expired.segments));
         archive.readable.retain(|one| !going.contains(&one.head.id));
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
         collector.mark(&scan, &mut garbage).await?;
@@ -168,7 +168,7 @@ impl Repository {
             scan,
             orphans,
             garbage,
-            segments: expired.segments,
+            segments,
             archive,
             kept,
             losses: losses.into_iter().map(|(_, problem)| problem).chain(expired.problems).collect(),

@@ -1,6 +1,6 @@
 //! Tells which segments a prune would delete after some snapshots have expired. Writes nothing.
 
-use super::archive::SEGMENTS_AT_ONCE;
+use super::archive::batches;
 use super::report::Tally;
 use crate::delete::collector::Collector;
 use crate::format::layout::{PackPrefix, SnapshotId};
@@ -35,7 +35,7 @@ impl Repository {
         Box::pin(async move {
             let repository = self.lock_aware().await?;
             let mut segments = repository.list_segments(Source::Known).await?;
-            segments.readable.iter_mut().for_each(|segment| adjust(&mut segment.head));
+            segments.newest_heads().for_each(adjust);
             let segments = repository.with_promises(segments);
             let mut collector = Collector::new(&repository, remover);
             (collector.salvages, collector.clock, collector.source) = (false, Some(remover.now_ms), Source::Known);
@@ -44,7 +44,7 @@ impl Repository {
             scan.snapshots.retain(|id, _| !expiring.contains(id));
             let expired = repository.expired_segments(&segments, &scan, &Packs::new()).await?.segments;
             let mut deleted = BTreeSet::new();
-            for batch in expired.chunks(SEGMENTS_AT_ONCE) {
+            for batch in &batches(&segments, &expired) {
                 let unlocked = repository.tally_segments(batch, &mut collector.clock, &mut Tally::default()).await?;
                 deleted.extend(unlocked.iter().map(|segment| segment.id));
             }

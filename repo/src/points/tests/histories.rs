@@ -207,6 +207,7 @@ async fn recovery_points_agree_with_what_happened() {
             step(&mut world, &mut random).await;
         }
         check(&world).await;
+        super::narrow::check_same_choices(&world, &mut random).await;
         check_all_expires(&mut world).await;
         check(&world).await;
     }

@@ -1,6 +1,7 @@
 //! Examples of the rules. `histories` checks their properties.
 
 mod histories;
+mod narrow;
 mod world;
 
 use super::Base::{self, Absent, Doubtful, Held, Intact, Leased, LeasedIntact};
@@ -12,6 +13,7 @@ use crate::format::checksum::Checksum;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::record::{Link, SegmentHead};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 const MONTHS: u64 = 90 * 86_400_000;
 
@@ -32,7 +34,7 @@ fn count_with(starts: [u64; 5], bases: [Base; 5], is_promised: bool) -> usize {
     let mut segments = Segments::default();
     for (job, start_ms) in (0..).zip(starts) {
         let mut next = Segment { is_closed: job < 4, ..segment(job, start_ms, segments.readable.last()) };
-        next.head.is_promised = is_promised;
+        Arc::make_mut(&mut next.head).is_promised = is_promised;
         segments.readable.push(next);
     }
     let all = segments.readable.iter().map(|segment| segment.head.snapshot.clone()).collect();
@@ -126,17 +128,8 @@ fn the_last_verified_snapshot_keeps_the_archive_like_a_held_one_but_never_shorte
 /// A timeline of one segment, which starts at the first of `times`.
 fn timeline(job: u64, schedule: &str, times: &[u64]) -> Surveyed {
     let mut segment = segment(job, times[0], None);
-    segment.head.schedule_id = schedule.to_owned();
-    Surveyed {
-        segment,
-        is_open: false,
-        records: 2,
-        unreadable: None,
-        damage: None,
-        renames: Vec::new(),
-        mark: Default::default(),
-        times: times.to_vec(),
-    }
+    Arc::make_mut(&mut segment.head).schedule_id = schedule.to_owned();
+    Surveyed { records: 2, times: times.to_vec(), ..Surveyed::unread(segment, false, Intact) }
 }
 
 /// The name, start and end of the best point for a time.

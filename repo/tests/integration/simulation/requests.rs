@@ -58,7 +58,7 @@ fn a_backup_its_retention_a_drop_and_a_choice_cost_the_same_among_many_snapshots
 }
 
 #[test]
-fn each_further_expired_snapshot_costs_a_write_and_a_read() {
+fn each_further_expired_snapshot_costs_one_write() {
     let requests = |expired| {
         let (mut fixture, jobs) = chain(45);
         let requests = counted(&mut fixture, |fixture| {
@@ -71,7 +71,7 @@ fn each_further_expired_snapshot_costs_a_write_and_a_read() {
         requests
     };
     // Each further 16 share two checks and a delete.
-    assert_eq!(requests(40) - requests(10), 2 * 30 + 2 * 3);
+    assert_eq!(requests(40) - requests(10), 30 + 2 * 3);
 }
 
 #[test]

@@ -226,7 +226,7 @@ async fn a_segment_stays_if_the_snapshot_that_replaces_it_has_a_bad_part_or_pack
         // The prune has recorded what is missing, so start again.
         let (_, repository) = open(&objects).await;
         let checks = repository.quick_checks().await.unwrap();
-        let damage = checks.first_damage("s1", &repository.archives().await.unwrap(), &|_| ()).await.unwrap();
+        let damage = checks.first_damage("s1", &repository.archives().await.unwrap()).await.unwrap();
         assert_eq!(
             (damage.is_some(), checks.unrecorded().len()),
             (stays, usize::from(stays || path == mirror)),

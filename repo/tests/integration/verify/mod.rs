@@ -6,5 +6,6 @@ pub(crate) mod fixture;
 pub(crate) mod layers;
 mod outages;
 mod results;
+mod rotation;
 mod strays;
 mod turns;

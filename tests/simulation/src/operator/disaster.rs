@@ -53,6 +53,10 @@ impl Operator<'_> {
             lost.back_up_all(repository, if is_intact { "incremental" } else { "full" }).await?;
         }
         let id = lost.vanish().await?;
+        self.run_both_ways(&format!(
+            "EXPLAIN RESTORE ALL DATABASES FROM {repository} PROPERTIES ('cluster_id' = '{id}')"
+        ))
+        .await?;
         let recovered =
             self.sql.run(&format!("RESTORE ALL DATABASES FROM {repository} PROPERTIES ('cluster_id' = '{id}')")).await;
         recovered.context("recovery")?;

@@ -26,6 +26,7 @@ mod restores;
 mod runbooks;
 mod schedules;
 mod steps;
+mod surveys;
 mod tables;
 mod verifications;
 

@@ -73,15 +73,15 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Covers the packs of snapshots and of the archive. A write that timed out can leave one that nothing needs.
+    /// Covers the packs and metadata of snapshots and of the archive. A write that timed out can leave one that nothing needs.
     fn check_weekly_reading(&self, repository: &str, interval_ms: u64) -> Result<()> {
         let model = self.model();
         let stored = || model.objects_in(repository, "").filter(|(_, one)| one.removed_ms.is_none());
         let snapshots = model.snapshots.iter().filter(|one| one.repository == repository && one.exists());
         let mut needed = BTreeSet::from_iter(snapshots.flat_map(|one| &one.needs));
         needed.extend(stored().flat_map(|(_, one)| &one.record).flat_map(|record| &record.packs));
-        for (path, pack) in stored().filter(|(path, _)| path.contains("packs/") && needed.contains(path)) {
-            let age_ms = now() - last_read_ms(repository, path).unwrap_or(0).max(pack.written_ms);
+        for (path, object) in stored().filter(|(path, one)| one.record.is_some() || needed.contains(path)) {
+            let age_ms = now() - last_read_ms(repository, path).unwrap_or(0).max(object.written_ms);
             ensure!(age_ms < WEEK_MS + interval_ms, "manual: {path} in {repository} was not read for {age_ms} ms");
         }
         Ok(())

@@ -5,7 +5,7 @@ use crate::checks::Check;
 use crate::model::damage::{Damage, Report};
 use crate::model::snapshots::Snapshot;
 use crate::sql::Row;
-use crate::world::{REPOSITORIES, repository_named};
+use crate::world::{REPOSITORIES, last_read_ms, repository_named};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 
@@ -36,7 +36,13 @@ impl Operator<'_> {
             false => ["NULL", &one.label].contains(&job["SnapshotName"].as_str()),
         };
         for damage in self.model().damage_to_find(repository_named(&job["Repository"]), covers, began_ms) {
-            if !damage.is_in_pack() || (job["Sample"] == "100%" && (job["Mode"] != "QUICK" || damage.is_lost)) {
+            // A scheduled job reads only a share of the metadata that an earlier one may have read.
+            let is_new = last_read_ms(damage.repository, &damage.path).is_none();
+            let is_read = match damage.is_in_pack() {
+                true => job["Sample"] == "100%" && job["Mode"] != "QUICK",
+                false => job["Sample"] == "100%" || !is_scheduled || is_new,
+            };
+            if is_read || damage.is_lost {
                 let invariant = if job["Mode"] == "REPAIR" { "repair" } else { "verification" };
                 ensure!(
                     entries.iter().any(|entry| names(entry, &damage)),

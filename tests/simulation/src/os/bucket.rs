@@ -61,7 +61,7 @@ pub(crate) struct Bucket {
     pub(super) objects: MemoryStore,
     pub(crate) faults: Mutex<Faults>,
     pub(crate) has_object_lock: AtomicBool,
-    /// When more than the footer of each pack was last read.
+    /// When each object was last read, not counting a pack's footer.
     pub(crate) reads: Mutex<BTreeMap<String, u64>>,
     locks: Mutex<BTreeMap<String, Locks>>,
     /// The byte of each damaged object that reads wrongly, or `None` if the object is lost.
@@ -164,7 +164,7 @@ impl Bucket {
         let start = range.as_ref().map_or(0, |range| range.start);
         let chunks: Vec<Bytes> = at_once(async { self.objects.get(path, range).await?.try_collect().await })?;
         let mut bytes = chunks.concat();
-        if path.contains("/packs/") && bytes.len() > FOOTER_BYTES {
+        if !path.contains("/packs/") || bytes.len() > FOOTER_BYTES {
             lock(&self.reads).insert(path.to_owned(), clock::true_ms());
         }
         let flipped = lock(&self.damage).get(path).and_then(|at| (*at)?.checked_sub(start));

@@ -1,13 +1,14 @@
 //! Mistakes that a run can plant in Coffer, to prove that the checks notice them.
 //!
 //! Most are made outside the product: `store` changes what the storage does, and `sql/planted.rs` changes statements and
-//! replies. The last four are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
+//! replies. The last six are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
 
 pub(crate) mod store;
 
 use clap::ValueEnum;
 use std::fmt;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Plant {
@@ -69,7 +70,14 @@ pub(crate) enum Plant {
     RetentionIgnoresRename,
     /// Retention lets an unverified snapshot replace the last verified one.
     UnverifiedReplacesVerified,
+    /// A restore by time takes every segment to be intact and without changes.
+    SurveyReadsNothing,
+    /// A scheduled verification takes every listed object for one that it has checked.
+    BaselineHasEverything,
 }
+
+/// Makes restores by time read all snapshots and segments. That is no fault, but it uses the same hook.
+pub(crate) static READS_WHOLE_HISTORY: AtomicBool = AtomicBool::new(false);
 
 static ACTIVE: OnceLock<Plant> = OnceLock::new();
 
@@ -100,7 +108,8 @@ impl Plant {
             Plant::TimeTravelRefused => "time travel",
             Plant::HealthHidesDamage | Plant::HealthHidesOverdue => "health",
             Plant::FalseAlarm | Plant::AlarmNeverClears | Plant::FalseWeakening => "false alarm",
-            Plant::VerifyMissesBit | Plant::VerifyForgetsDamage => "verification",
+            Plant::VerifyMissesBit | Plant::VerifyForgetsDamage | Plant::BaselineHasEverything => "verification",
+            Plant::SurveyReadsNothing => "surveys",
             Plant::RepairDoesNothing => "repair",
             Plant::DrillSkipsComparison | Plant::DrillIgnoresValues => "drills",
             Plant::NothingToCheck => "coverage",

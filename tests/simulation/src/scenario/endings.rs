@@ -138,6 +138,7 @@ impl Scenario<'_> {
             }
             Check::ManyRuns.passed();
         }
+        other.compare_surveys().await?;
         operator.check_archive_reach(calm_ms).await?;
         if operator.is_recommended { operator.check_vanished_database().await } else { Ok(()) }
     }

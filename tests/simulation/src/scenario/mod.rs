@@ -148,6 +148,7 @@ impl Scenario<'_> {
                 self.pass(RUN_INTERVAL_MS).await?;
             }
             operator.check_recommended(start_ms, RUN_INTERVAL_MS).await?;
+            other.compare_surveys().await?;
             other.restore_last_week(operator, start_ms).await?;
             removals::check(self.world)?;
         }
@@ -161,6 +162,7 @@ impl Scenario<'_> {
         self.both(async |operator| operator.settle().await).await?;
         removals::check(self.world)?;
         self.both(async |operator| operator.revive_schedules().await).await?;
+        self.random.any(&self.operators).expect("an operator").compare_surveys().await?;
         self.both(async |operator| operator.check_policies().await).await?;
         self.both(async |operator| operator.check_archives().await).await?;
         self.both(async |operator| operator.check_all_clear().await).await?;

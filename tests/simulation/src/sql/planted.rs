@@ -98,7 +98,7 @@ fn wrong_cells(plant: Plant, statement: &str, row: &Row) -> Vec<(&'static str, S
         Plant::HealthHidesDamage if is_health && has("Cause", "DAMAGED") => vec![("Status", "OK"), ("Cause", "")],
         Plant::HealthHidesOverdue if is_health && has("Status", "OVERDUE") => vec![("Status", "OK"), ("Cause", "")],
         Plant::AlarmNeverClears if is_health && has("Status", "OK") => {
-            vec![("Status", "WARNING"), ("Cause", "FAILING")]
+            vec![("Status", "WARNING"), ("Cause", "FAILING"), ("Verdict", "AT_RISK")]
         }
         Plant::FalseAlarm if is_health && has("Status", "OK") => vec![("Status", "OVERDUE"), ("Cause", "OVERDUE")],
         Plant::VerifyMissesBit if has("Mode", "QUICK") => vec![("Mode", "FULL")],

@@ -42,13 +42,15 @@ pub(crate) struct Found {
     /// The later state to which the archive brings the snapshot.
     pub(crate) archived: Option<Located>,
     pub(crate) warnings: Vec<String>,
+    /// Whether a warning says that the name may mean another database or snapshot.
+    pub(super) is_disputed: bool,
     /// All points of the database, including the damage that the choice has found.
     pub(super) points: DatabasePoints,
 }
 
 impl Found {
     fn new(point: RecoveryPoint, archived: Option<Located>) -> Found {
-        Found { point, archived, warnings: Vec::new(), points: DatabasePoints::default() }
+        Found { point, archived, warnings: Vec::new(), is_disputed: false, points: DatabasePoints::default() }
     }
 
     pub(crate) fn snapshot(&self) -> SnapshotId {
@@ -103,6 +105,7 @@ impl Search<'_> {
         let rules = Rules { allows: &allows, is_whole: &|point| !point.partial, prefers_newest: !has_archive };
         let (found, findings) = self.in_database(database, rules).await;
         let finish = |mut found: Found| {
+            found.is_disputed = !warnings.is_empty();
             if from_snapshot.is_none() && !wanted.is_in(&found.point) {
                 warnings.extend(choose::check_unreadable(
                     &self.listing.snapshots,

@@ -168,11 +168,27 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
     let (name, at_ms) = (statement.source.as_str(), until_ms.unwrap_or(u64::MAX));
     let asked = &flush(context, repository.id, Some(name)).await;
-    let (ref listing, mut findings) =
-        points::read(context, &repository, &Scope::databases([name]).during(at_ms..=at_ms)).boxed().await?;
-    let search = Search { listing, asked, until_ms, is_exact, objects: &statement.objects };
-    let (found, more) = search.by_name(name, from_snapshot.as_deref()).boxed().await;
-    findings.add(more);
+    let choose = |scope: Scope| {
+        let (repository, from_snapshot) = (&repository, from_snapshot.as_deref());
+        async move {
+            let (listing, mut findings) = points::read(context, repository, &scope).boxed().await?;
+            let search = Search { listing: &listing, asked, until_ms, is_exact, objects: &statement.objects };
+            let (found, more) = search.by_name(name, from_snapshot).boxed().await;
+            findings.add(more);
+            Ok::<_, Error>((listing, findings, found))
+        }
+        .boxed()
+    };
+    // Only the whole history tells which snapshot a range begins with, and what a refusal can suggest instead.
+    let narrow =
+        if from_snapshot.is_none() { Some(choose(Scope::databases([name]).best_at(at_ms)).await?) } else { None };
+    let is_final = |found: &Result<Found>| {
+        found.as_ref().map_or_else(|error| error.kind().is_transient(), |found| !found.is_disputed)
+    };
+    let (ref listing, findings, found) = match narrow.filter(|(.., found)| is_final(found)) {
+        Some(chosen) => chosen,
+        None => choose(Scope::databases([name]).during(at_ms..=at_ms)).await?,
+    };
     listing.record(context, findings).await?;
     let found = found?;
     let target = context.meta.view(|state| target(state, &statement.target, found.snapshot().label()))?;

@@ -2,7 +2,7 @@
 //!
 //! A database whose listing alone expires nothing costs no further request.
 
-use super::plan::{self, Bases, Plan, Protected, Rules};
+use super::plan::{self, Bases, Decision, Plan, Protected, Reason, Rules};
 use super::promise::Promise;
 use super::series::{self, Candidate, Integrity};
 use crate::backup::{row_counts, tally};
@@ -19,14 +19,13 @@ use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_repo::points::Archives;
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
-use coffer_repo::{Listed, Repository, SnapshotId, Tally};
+use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, Tally};
 use coffer_stdx::error::Context as _;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::{FutureExt, StreamExt, stream};
-use std::collections::BTreeSet;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
@@ -44,9 +43,12 @@ pub(crate) struct Evidence<'a> {
     pub(super) open: Repository,
     pub(crate) listed: Vec<Listed>,
     infos: Infos,
-    /// This and `checks` are read when the first database needs them.
+    /// This and the next two are read when the first database needs them.
     archives: OnceCell<Result<Archives>>,
+    doubtful: OnceCell<Result<BTreeSet<PackPrefix>>>,
     checks: OnceCell<Result<QuickChecks>>,
+    /// See [`Bases::replacing`].
+    replacing: Mutex<BTreeMap<SnapshotId, SnapshotId>>,
     /// The first object that could not be read, and for which the plans keep an older snapshot.
     pub(super) refusal: OnceLock<Error>,
 }
@@ -69,7 +71,9 @@ impl<'a> Evidence<'a> {
             listed,
             infos,
             archives: OnceCell::new(),
+            doubtful: OnceCell::new(),
             checks: OnceCell::new(),
+            replacing: Mutex::default(),
             refusal: OnceLock::new(),
         })
     }
@@ -85,6 +89,7 @@ impl<'a> Evidence<'a> {
         let points = within(REPOSITORY, self.open.snapshot_points(&self.listed, correction)).await?;
         let series_of = |one| (one, series::of(one, &self.listed, &points));
         let mut all = Vec::from_iter(self.destination.in_same_repository().into_iter().map(series_of));
+        drop(points);
         let mut planning = Vec::new();
         for (database, newest) in databases {
             let series =
@@ -97,7 +102,14 @@ impl<'a> Evidence<'a> {
             Ok(protected) => plans.iter_mut().for_each(|plan| plan.protect(&protected)),
             Err(error) => plans.iter_mut().for_each(|plan| plan.suspend(error.clone())),
         }
-        Ok(plans)
+        let check = |mut plan: Plan| {
+            async move {
+                self.check_replacements(&mut plan).await.unwrap_or_else(|error| plan.suspend(error));
+                plan
+            }
+            .boxed()
+        };
+        Ok(stream::iter(plans).map(check).buffered(PARALLEL).boxed().collect().await)
     }
 
     /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires.
@@ -108,6 +120,11 @@ impl<'a> Evidence<'a> {
         all: Vec<(Destination<'_>, Vec<Candidate>)>,
     ) -> Plan {
         let (mut decisions, mut problem) = (Vec::new(), plan::drill_found_wrong_rows(self.destination, database));
+        let newest_id = all
+            .iter()
+            .flat_map(|(_, series)| series)
+            .find(|one| plan::is_of_run(one, newest))
+            .map(|one| one.id.clone());
         for (destination, series) in all {
             let plan = self.plan_series(destination, newest, series).await;
             decisions.splice(..0, plan.decisions.into_iter().filter(|(one, _)| !one.is_guest));
@@ -115,34 +132,86 @@ impl<'a> Evidence<'a> {
         }
         let mut plan = Plan { decisions, problem: None };
         if problem.is_none() && plan.expiring().next().is_some() {
-            problem = self
-                .check(&newest.label)
-                .await
-                .map_or_else(Some, |found| Some(plan::check_found_damage(newest, &found?)));
+            problem = match newest_id {
+                Some(id) => {
+                    self.check(&id).await.map_or_else(Some, |found| Some(plan::check_found_damage(newest, &found?)))
+                }
+                None => Some(plan::newest_is_missing(newest)),
+            };
         }
         problem.into_iter().for_each(|problem| plan.suspend(problem));
         plan
     }
 
+    /// The segments that may be damaged. `None` if the cluster knows of damage, but not where it is.
+    async fn doubtful_segments(&self) -> Result<Option<&BTreeSet<PackPrefix>>> {
+        let (state, repository) = (self.destination.state, self.destination.repository()?.id);
+        let unrecorded = state.unrecorded_damage.get(&repository);
+        if unrecorded
+            .into_iter()
+            .flatten()
+            .any(|one| one.pack.is_none() && one.labels.is_empty() && !one.timestamp.is_empty())
+        {
+            return Ok(None);
+        }
+        let listing = async || match unrecorded.is_some()
+            || state.repository_health.get(&repository).is_some_and(|health| health.damaged_snapshots > 0)
+        {
+            true => within_more(REPOSITORY, READ_TIMEOUT, self.open.doubtful_segments(self.archives().await?)).await,
+            false => Ok(BTreeSet::new()),
+        };
+        self.doubtful.get_or_init(listing).await.as_ref().map(Some).map_err(Clone::clone)
+    }
+
+    /// Whether a snapshot's info, meta and manifests are readable. If not, the damage is noted.
+    async fn has_metadata(&self, id: &SnapshotId) -> Result<bool> {
+        Ok(within_more(REPOSITORY, CHECK_TIMEOUT, self.checks().await?.has_metadata(id, &self.infos)).await?
+            || self.is_usable(id).boxed().await?)
+    }
+
+    async fn checks(&self) -> Result<&QuickChecks> {
+        let reading = || within_more(REPOSITORY, READ_TIMEOUT, self.open.quick_checks());
+        self.checks.get_or_init(reading).await.as_ref().map_err(Clone::clone)
+    }
+
     /// The snapshot's commit has checked it, but that may be long ago, and it read none of the packs.
-    async fn check(&self, label: &str) -> Result<Option<Finding>> {
-        let checks = self.checks.get_or_init(|| within_more(REPOSITORY, READ_TIMEOUT, self.open.quick_checks())).await;
-        let has_progressed = AtomicBool::new(false);
-        let progress = |_| has_progressed.store(true, Ordering::Relaxed);
-        let mut checking =
-            checks.as_ref().map_err(Clone::clone)?.first_damage(label, self.archives().await?, &progress).map(Ok);
-        // A large snapshot may take any time, as long as packs are being read.
-        loop {
-            match within_more(REPOSITORY, CHECK_TIMEOUT, &mut checking).await {
-                Err(_) if has_progressed.swap(false, Ordering::Relaxed) => {}
-                checked => return checked?,
+    async fn check(&self, id: &SnapshotId) -> Result<Option<Finding>> {
+        within_more(REPOSITORY, CHECK_TIMEOUT, self.checks().await?.check(id, &self.infos, self.archives().await?))
+            .await
+    }
+
+    /// Keeps each expiring snapshot whose promised changes cannot be restored without it, because the metadata of its base
+    /// or a record just before it is unreadable. Verification reads those only once in its period.
+    async fn check_replacements(&self, plan: &mut Plan) -> Result<()> {
+        let base_of = |id: &SnapshotId| self.replacing.lock().unwrap_or_else(PoisonError::into_inner).remove_entry(id);
+        let replaced = BTreeMap::from_iter(plan.expiring().filter_map(|one| base_of(&one.id)));
+        if replaced.is_empty() {
+            return Ok(());
+        }
+        let staying = plan.decisions.iter().filter(|(one, decision)| one.is_intact() && *decision != Decision::Expire);
+        let (present, mut readable) = (BTreeSet::from_iter(staying.map(|(one, _)| one.id.clone())), BTreeSet::new());
+        for archive in self.archives().await?.of(replaced.keys()) {
+            for (at, one) in archive.iter().enumerate() {
+                let Some((base, before)) = replaced.get(&one.head().snapshot).zip(one.previous.map(|at| &archive[at]))
+                else {
+                    continue;
+                };
+                // Without any change up to the next snapshot, that one has the same rows.
+                let dependent = archive[at + 1..].iter().take_while(|later| !present.contains(&later.head().snapshot));
+                let is_idle = dependent.chain([one]).all(|segment| segment.is_closed() && !segment.has_changes());
+                let has_base =
+                    is_idle || readable.contains(base) || self.has_metadata(base).await? && readable.insert(base);
+                if !has_base || !within_more(REPOSITORY, CHECK_TIMEOUT, self.open.has_all_records(before)).await? {
+                    plan.keep_if(&Reason::StartsArchive, |candidate| candidate.id == one.head().snapshot);
+                }
             }
         }
+        Ok(())
     }
 
     /// False if the snapshot is damaged, or the storage refuses to deliver a part of it.
     async fn is_usable(&self, id: &SnapshotId) -> Result<bool> {
-        match self.check(id.label()).await {
+        match self.check(id).await {
             Err(error) if error.kind().is_transient() => Err(error),
             Err(error) => {
                 self.refusal
@@ -210,6 +279,7 @@ impl<'a> Evidence<'a> {
                     destination,
                     open,
                     archives,
+                    doubtful: self.doubtful_segments().await?,
                     retention_ms,
                     newest_ms: newest.time_ms,
                     refusal: &self.refusal,
@@ -225,12 +295,24 @@ impl<'a> Evidence<'a> {
                     continue 'plan;
                 }
             }
-            for id in &bases.new {
-                if checked.insert(id.clone()) && !self.is_usable(id).boxed().await? {
+            // The newest snapshot is checked anyway, and has the same files as those since the last change.
+            let unchanged = series
+                .iter()
+                .take_while(|one| one.unchanged_bytes.is_some() && one.unchanged_bytes == newest.unchanged_bytes)
+                .count();
+            let mut changed = successors;
+            changed.retain(|id| !series[..unchanged].iter().any(|one| one.id == *id));
+            for id in bases.new.iter().chain(&changed) {
+                let is_sound = match bases.new.contains(id) {
+                    true => !checked.insert(id.clone()) || self.is_usable(id).boxed().await?,
+                    false => checked.contains(id) || self.has_metadata(id).boxed().await?,
+                };
+                if !is_sound {
                     series.iter_mut().filter(|one| one.id == *id).for_each(|one| one.integrity = Integrity::Damaged);
                     continue 'plan;
                 }
             }
+            self.replacing.lock().unwrap_or_else(PoisonError::into_inner).extend(bases.replacing);
             return Ok(plan);
         }
     }

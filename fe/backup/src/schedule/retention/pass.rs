@@ -87,9 +87,10 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     for batch in expiring.chunks(EXPIRE_BATCH) {
         expire(context, destination, &evidence.open, batch, report).await?;
     }
-    drop(registration);
+    let lingering = lingering(&plans);
+    drop((registration, evidence, plans));
     // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
-    match removal::prune_with(context, record, false, lingering(&plans)).await?.problems.first() {
+    match removal::prune_with(context, record, false, lingering).await?.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
         None => Ok(()),
     }

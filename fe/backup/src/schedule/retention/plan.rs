@@ -15,6 +15,7 @@ use crate::schedule::policy::Period;
 use crate::schedule::timing::{seconds, to_local};
 use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::error::Error;
+use coffer_repo::archive::MAX_REPLAYED_ITEMS;
 use coffer_repo::verify::Finding;
 use coffer_repo::{SnapshotId, Tally};
 use coffer_stdx::simulation::is_planted;
@@ -90,6 +91,8 @@ pub(crate) struct ArchivedRun {
     pub(crate) follows_damage: bool,
     /// The time from this run to the archive's newest.
     pub(crate) age_ms: u64,
+    /// The files and DELETEs in its changes. May be 0 if no expiry affects the snapshot that they are restored from.
+    pub(crate) items: u64,
 }
 
 /// An explicit `continuous_retention`.
@@ -107,6 +110,8 @@ pub(crate) struct Bases {
     pub(crate) relied_on: BTreeSet<SnapshotId>,
     /// Those that take over from an older base, which expires.
     pub(crate) new: BTreeSet<SnapshotId>,
+    /// For each expiring snapshot with promised changes after it, the base that takes its place.
+    pub(crate) replacing: BTreeMap<SnapshotId, SnapshotId>,
 }
 
 /// The snapshots that something other than the schedule protects.
@@ -173,17 +178,23 @@ impl Plan {
     /// is oldest first. Adds to `found`.
     ///
     /// The first base is the last snapshot before the period. With `keep_last` 1 it would never have a successor, and the
-    /// archive would grow for ever. So a base that no rule keeps is followed by another after `retention_ms`.
+    /// archive would grow for ever. So a base that no rule keeps is followed by another after `retention_ms`. So is a base
+    /// from which a restore would replay too many files.
     pub(crate) fn keep_for_archive(&mut self, runs: &[ArchivedRun], window: Window, found: &mut Bases) {
         let own =
             BTreeMap::from_iter(self.decisions.iter().filter(|(one, _)| !one.is_guest).map(|pair| (&pair.0.id, pair)));
         let is_intact = |at: usize| own.get(&runs[at].snapshot).is_some_and(|(one, _)| one.is_intact());
         let decision = |at: usize| own.get(&runs[at].snapshot).map(|(_, decision)| decision);
+        let is_too_far = |base: usize, at: usize| {
+            let dependent =
+                (at + 1..runs.len()).take_while(|later| runs[*later].previous.is_some() && !is_intact(*later)).count();
+            runs[base..=at + dependent].iter().map(|run| run.items).fold(0, u64::saturating_add) > MAX_REPLAYED_ITEMS
+        };
         let is_replaced = |base: usize, at: usize| {
             let is_due = runs[base].age_ms.saturating_sub(runs[at].age_ms) >= window.retention_ms
                 && !matches!(decision(base), Some(Decision::Keep(Reason::Rule(_))))
                 && !(is_planted("hold-keeps-whole-archive") && decision(base) == Some(&Decision::Keep(Reason::Held)));
-            is_intact(at) && (is_due || decision(at) != Some(&Decision::Expire))
+            is_intact(at) && (is_due || decision(at) != Some(&Decision::Expire) || is_too_far(base, at))
         };
         let undamaged = |at: &usize| runs[*at].previous.filter(|_| !runs[*at].follows_damage);
         let back_from = |at: usize| successors(Some(at), |later| runs[*later].previous);
@@ -202,6 +213,9 @@ impl Plan {
                 continue;
             };
             bases.insert(at, base);
+            if base != at && decision(at) == Some(&Decision::Expire) {
+                found.replacing.insert(runs[at].snapshot.clone(), runs[base].snapshot.clone());
+            }
             if inherited.is_none() || decision(at) == Some(&Decision::Expire) {
                 found.relied_on.insert(runs[base].snapshot.clone());
             }
@@ -245,7 +259,7 @@ impl Plan {
         self.keep_if(reason, |one| ids.contains(&one.id));
     }
 
-    fn keep_if(&mut self, reason: &Reason, applies: impl Fn(&Candidate) -> bool) {
+    pub(super) fn keep_if(&mut self, reason: &Reason, applies: impl Fn(&Candidate) -> bool) {
         for (one, decision) in &mut self.decisions {
             if *decision == Decision::Expire && applies(one) {
                 *decision = Decision::Keep(reason.clone());
@@ -389,7 +403,7 @@ fn up_to_first<'a>(
 }
 
 /// The listing lacks the newest backup, or shows it as damaged.
-fn newest_is_missing(newest: &Success) -> Error {
+pub(super) fn newest_is_missing(newest: &Success) -> Error {
     Error::not_found(format!(
         "the newest snapshot '{}' is missing or damaged, so older ones were kept; use RUN BACKUP SCHEDULE",
         newest.label

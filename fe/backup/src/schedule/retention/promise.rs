@@ -7,15 +7,21 @@ use crate::schedule::destination::Destination;
 use coffer_fe_cluster::repositories::within;
 use coffer_proto::ids::DbId;
 use coffer_repo::points::{AgedSegment, Archives, SegmentEnd};
-use coffer_repo::{Repository, SnapshotId};
+use coffer_repo::{PackPrefix, Repository, SnapshotId};
 use coffer_stdx::{Error, Result};
-use std::collections::BTreeSet;
+use futures::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
+
+/// Room for the changes that have not yet reached an open segment. A snapshot is requested at half of this.
+const UNWRITTEN_ITEMS: u64 = 200_000;
 
 pub(super) struct Promise<'a> {
     pub(super) destination: Destination<'a>,
     pub(super) open: &'a Repository,
     pub(super) archives: &'a Archives,
+    /// The segments that may be damaged; `None` if any may be.
+    pub(super) doubtful: Option<&'a BTreeSet<PackPrefix>>,
     pub(super) retention_ms: u64,
     /// The time of the database's newest backup.
     pub(super) newest_ms: u64,
@@ -36,7 +42,8 @@ impl Promise<'_> {
             let expiring = BTreeSet::from_iter(plan.expiring().map(|one| &one.id));
             let is_expiring = Vec::from_iter(archive.iter().map(|one| expiring.contains(&one.head().snapshot)));
             if is_expiring.contains(&true) && !self.has_lapsed(archive, horizon_ms).await? {
-                let runs = self.runs(archive, &is_expiring).await?;
+                let mut runs = self.runs(archive, &is_expiring).await?;
+                self.count_items(archive, plan, &mut runs).boxed().await?;
                 plan.keep_for_archive(&runs, window, &mut bases);
             }
         }
@@ -81,21 +88,43 @@ impl Promise<'_> {
         }
     }
 
-    /// A segment with damage leads to no later one. This checks the segment before each expiring snapshot, and all earlier
-    /// ones too if the repository is known to have damage.
+    /// Counts the files in the segments between two snapshots that stay, if one between them expires.
+    async fn count_items(&self, archive: &[AgedSegment], plan: &Plan, runs: &mut [ArchivedRun]) -> Result<()> {
+        let own = plan.decisions.iter().filter(|(one, _)| one.is_intact() && !one.is_guest);
+        let expires = BTreeMap::from_iter(own.map(|(one, decision)| (&one.id, *decision == Decision::Expire)));
+        let (all, expires) =
+            (Vec::from_iter(0..archive.len()), |at: &usize| expires.get(&archive[*at].head().snapshot).copied());
+        let groups = all.chunk_by(|_, next| expires(next) != Some(false));
+        for at in
+            Vec::from_iter(groups.filter(|group| group.iter().any(|at| expires(at) == Some(true))).flatten().copied())
+        {
+            let may_grow = at + 1 == archive.len();
+            runs[at].items = match within("the repository", self.open.segment_items(&archive[at])).await {
+                Err(error) if !error.kind().is_transient() => {
+                    self.refusal.get_or_init(|| error.while_doing("read an archived change, so its snapshot was kept"));
+                    u64::MAX
+                }
+                counted => counted?.saturating_add(if may_grow { UNWRITTEN_ITEMS } else { 0 }),
+            };
+        }
+        Ok(())
+    }
+
+    /// A segment with damage leads to no later one. This checks the segment before each expiring snapshot, and the earlier
+    /// ones that are doubtful.
     async fn runs(&self, archive: &[AgedSegment], is_expiring: &[bool]) -> Result<Vec<ArchivedRun>> {
-        let (state, repository) = (self.destination.state, self.destination.repository()?.id);
-        let has_damage = state.unrecorded_damage.contains_key(&repository)
-            || state.repository_health.get(&repository).is_some_and(|health| health.damaged_snapshots > 0);
+        let is_doubtful = |at: usize| self.doubtful.is_none_or(|ids| ids.contains(&archive[at].head().id));
         let mut runs = Vec::new();
         for (at, one) in archive.iter().enumerate() {
-            let follows_damage =
-                match one.previous.filter(|_| is_expiring[at] || has_damage && is_expiring[at..].contains(&true)) {
-                    Some(before) => self.end_of(&archive[before]).await?.is_none_or(|end| !end.is_intact),
-                    None => false,
-                };
+            let follows_damage = match one
+                .previous
+                .filter(|before| is_expiring[at] || is_doubtful(*before) && is_expiring[at..].contains(&true))
+            {
+                Some(before) => self.end_of(&archive[before]).await?.is_none_or(|end| !end.is_intact),
+                None => false,
+            };
             let (snapshot, previous) = (one.head().snapshot.clone(), one.previous);
-            runs.push(ArchivedRun { snapshot, previous, follows_damage, age_ms: one.age_ms });
+            runs.push(ArchivedRun { snapshot, previous, follows_damage, age_ms: one.age_ms, items: 0 });
         }
         Ok(runs)
     }

@@ -9,6 +9,8 @@ struct Site {
     stored: Vec<Listed>,
     gaps: BTreeSet<u64>,
     after_damage: Option<u64>,
+    /// The files in each closed segment.
+    items: Vec<u64>,
 }
 
 impl Site {
@@ -16,6 +18,7 @@ impl Site {
     fn run(&mut self, state: &State, run: u64, policy: &[(Period, u64)], retention_hours: u64) -> BTreeSet<u64> {
         self.stored.push(snapshot(run, run * HOUR));
         let archived = |at: u64| ArchivedRun {
+            items: self.items.get(at as usize).copied().unwrap_or(0),
             snapshot: SnapshotId::new(&at.to_string(), &timestamp_text(at * HOUR)).unwrap(),
             previous: (at as usize).checked_sub(1).filter(|_| !self.gaps.contains(&at)),
             follows_damage: self.after_damage == Some(at),
@@ -77,5 +80,25 @@ fn the_base_before_damage_stays_while_promised_changes_have_no_other() {
     for run in 0..=20 {
         site.after_damage = (run > 14).then_some(2);
         assert_eq!(site.run(&state, run, &[(Period::Run, 1)], 10).contains(&0), run < 20, "run {run}");
+    }
+}
+
+#[test]
+fn no_promised_change_is_further_from_its_base_than_a_restore_can_replay() {
+    let state = owner_of(100);
+    for seed in seeds(20) {
+        let (mut rng, mut site) = (seed, Site::default());
+        for run in 0..100 {
+            let left = site.run(&state, run, &[(Period::Run, 1)], 40);
+            for promised in run.saturating_sub(40)..run {
+                let base = *left.range(..=promised).next_back().unwrap();
+                assert!(
+                    site.items[base as usize..=promised as usize].iter().sum::<u64>() <= 2_000_000,
+                    "seed {seed}: {left:?}"
+                );
+            }
+            assert!(left.len() <= 10, "seed {seed}: {left:?}");
+            site.items.push(random(&mut rng, 400_000));
+        }
     }
 }
