@@ -3,6 +3,7 @@
 
 use super::cuts::Described;
 use super::segment::{Segment, Segments};
+use crate::format::head::CompactHead;
 use crate::format::layout::PackPrefix;
 use crate::format::record::SegmentHead;
 use crate::repository::Repository;
@@ -19,8 +20,8 @@ const MAX_ADDED_MARKERS: usize = 1_024;
 /// been copied here.
 pub(crate) struct Hole<'a> {
     pub(crate) id: PackPrefix,
-    pub(crate) before: &'a SegmentHead,
-    pub(crate) after: &'a SegmentHead,
+    pub(crate) before: &'a CompactHead,
+    pub(crate) after: &'a CompactHead,
 }
 
 impl Repository {

@@ -2,6 +2,7 @@
 
 use super::cuts::Markers;
 use crate::format::checksum::Checksum;
+use crate::format::head::CompactHead;
 use crate::format::info::to_json;
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
@@ -32,7 +33,7 @@ pub(crate) type StoredRecord = (Record, Link, Bytes);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
-    pub(crate) head: Arc<SegmentHead>,
+    pub(crate) head: Arc<CompactHead>,
     /// The last record of the segment before this one.
     pub(crate) previous: Option<Link>,
     /// The highest record that a later segment, an end marker or this cluster knows of.
@@ -60,8 +61,12 @@ impl Segment {
         found
     }
 
-    pub(crate) fn new(head: impl Into<Arc<SegmentHead>>, previous: Option<Link>) -> Segment {
-        Segment { head: head.into(), previous, known_last: 0, is_closed: false, marked_end: None }
+    pub(crate) fn new(head: SegmentHead, previous: Option<Link>) -> Segment {
+        Segment::of(Arc::new(CompactHead::new(head, previous)))
+    }
+
+    fn of(head: Arc<CompactHead>) -> Segment {
+        Segment { previous: head.stored_link, head, known_last: 0, is_closed: false, marked_end: None }
     }
 }
 
@@ -90,7 +95,7 @@ impl Segments {
     }
 
     /// The segments of the same database and schedule as `head`.
-    pub(crate) fn series_of<'a>(&'a self, head: &'a SegmentHead) -> impl Iterator<Item = &'a Segment> {
+    pub(crate) fn series_of<'a>(&'a self, head: &'a CompactHead) -> impl Iterator<Item = &'a Segment> {
         self.readable
             .iter()
             .filter(|one| one.head.source() == head.source() && one.head.schedule_id == head.schedule_id)
@@ -106,7 +111,7 @@ impl Segments {
     }
 
     /// The head of the newest segment of each database and schedule, which sets the retention period for all.
-    pub(crate) fn newest_heads(&mut self) -> impl Iterator<Item = &mut SegmentHead> {
+    pub(crate) fn newest_heads(&mut self) -> impl Iterator<Item = &mut CompactHead> {
         let newest = BTreeSet::from_iter(self.by_schedule().filter_map(|series| Some(series.last()?.head.id)));
         self.readable
             .iter_mut()
@@ -163,13 +168,7 @@ impl Repository {
     }
 
     pub(crate) async fn list_segments(&self, source: Source) -> Result<Segments> {
-        let (mut ids, mut folders) = (BTreeSet::<PackPrefix>::new(), Vec::new());
-        for entry in self.entries_in(&self.layout.archive(), false).await? {
-            match entry.path().rsplit('/').next().and_then(|name| name.parse().ok()) {
-                Some(id) => _ = ids.insert(id),
-                None => folders.push(entry),
-            }
-        }
+        let (ids, folders) = self.ids_in(&self.layout.archive()).await?;
         self.known_segments(|known| known.retain(&ids));
         let mut found = self.read_heads(&ids, source).await?;
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
@@ -182,9 +181,11 @@ impl Repository {
         let markers = if may_have_markers { self.markers_beside(&found, has_cuts).await? } else { Markers::default() };
         self.add_lost(&mut found, &markers).await?;
         self.unlink_cut(&mut found, &markers).await?;
-        for link in found.values().filter_map(|segment| segment.previous).collect::<Vec<_>>() {
-            if let Some(earlier) = found.get_mut(&link.segment) {
-                (earlier.known_last, earlier.is_closed) = (earlier.known_last.max(link.number), true);
+        for (id, last) in
+            Vec::from_iter(found.values().filter_map(|one| one.previous).map(|link| (link.segment, link.number)))
+        {
+            if let Some(earlier) = found.get_mut(&id) {
+                (earlier.known_last, earlier.is_closed) = (earlier.known_last.max(last), true);
             }
         }
         for (id, one) in &mut found {
@@ -201,7 +202,7 @@ impl Repository {
             }
         }
         let mut readable: Vec<Segment> = found.into_values().collect();
-        readable.sort_by_key(|segment| (segment.head.job, segment.head.start_ms));
+        readable.sort_by_cached_key(|segment| (segment.head.job, segment.head.start_ms));
         Ok(Segments {
             readable,
             unreadable,
@@ -303,11 +304,11 @@ impl Repository {
 
     /// The segment with the link that its first record has.
     pub(crate) fn cached_head(&self, id: PackPrefix, source: Source) -> Option<Segment> {
-        self.known_segments(|known| known.head(id, source))?.map(|head| Segment::new(Arc::clone(&head.0), head.1))
+        self.known_segments(|known| known.head(id, source))?.map(Segment::of)
     }
 
     /// Caches the head of a first record that the storage has just delivered or accepted.
-    pub(crate) fn remember_head(&self, record: &Record) -> Option<Arc<SegmentHead>> {
+    pub(crate) fn remember_head(&self, record: &Record) -> Option<Arc<CompactHead>> {
         let cache = self.summary_cache.as_ref().filter(|_| record.number == 0)?;
         Some(cache.record_head(record.segment.clone(), record.previous, Source::Known))
     }
@@ -317,10 +318,9 @@ impl Repository {
             return Ok(Some(known));
         }
         if let Ok((first, _)) = unless_outage(self.read_record(id, 0).await)? {
-            return Ok(Some(Segment::new(
-                self.remember_head(&first).unwrap_or_else(|| first.segment.into()),
-                first.previous,
-            )));
+            return Ok(Some(
+                self.remember_head(&first).map_or_else(|| Segment::new(first.segment, first.previous), Segment::of),
+            ));
         }
         for number in self.record_numbers(id).await?.into_iter().take(HEAD_ATTEMPTS) {
             if let Ok((other, _)) = unless_outage(self.read_record(id, number).await)? {

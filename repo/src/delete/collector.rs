@@ -26,9 +26,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type ObjectKey = (SnapshotId, SnapshotObject);
 
+/// The few objects of one snapshot, sorted.
+#[derive(Default)]
+pub(crate) struct Objects(pub(crate) Vec<(SnapshotObject, Stat)>);
+
+impl Objects {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &SnapshotObject> {
+        self.0.iter().map(|(object, _)| object)
+    }
+
+    pub(crate) fn get(&self, wanted: &SnapshotObject) -> Option<&Stat> {
+        self.0.binary_search_by(|(object, _)| object.cmp(wanted)).ok().map(|at| &self.0[at].1)
+    }
+}
+
 /// The snapshot folders and leases of a repository.
 pub(crate) struct Scan {
-    pub(crate) snapshots: BTreeMap<SnapshotId, BTreeMap<SnapshotObject, Stat>>,
+    pub(crate) snapshots: BTreeMap<SnapshotId, Objects>,
     pub(crate) leases: Vec<FoundLease>,
     pub(crate) top: TopLevel,
     pub(crate) strays: Vec<Stray>,
@@ -87,7 +101,7 @@ impl Scan {
     /// Snapshots with a `__meta_` object but no `__info_` or `__drop_` object. A copy tool may not have copied
     /// `__info_` yet, so their manifest parts protect packs until the folder itself is removed.
     fn without_info(&self) -> Vec<&SnapshotId> {
-        let lacks_info = |objects: &BTreeMap<SnapshotObject, Stat>| {
+        let lacks_info = |objects: &Objects| {
             let has = |kind| objects.keys().any(|object| object.kind == kind);
             has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)
         };
@@ -144,12 +158,14 @@ impl<'a> Collector<'a> {
         let (leases, top) = (self.leases().await?, repository.top_level().await?);
         let census = repository.census(&top, "").await?;
         let mut scan = Scan { snapshots: BTreeMap::new(), leases, top, strays: census.strays };
-        for folder in census.folders {
+        for mut folder in census.folders {
+            folder.objects.sort_by(|left, right| left.0.cmp(&right.0));
             for (object, stat) in folder.objects {
                 scan.snapshots
                     .entry(SnapshotId::new(&folder.label, &object.timestamp)?)
                     .or_default()
-                    .insert(object, stat);
+                    .0
+                    .push((object, stat));
             }
         }
         let new = scan.infos().into_iter().filter(|key| !self.roots.contains_key(key));
@@ -297,7 +313,7 @@ impl<'a> Collector<'a> {
     pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
         let Some(objects) = scan.snapshots.get(id) else { return Ok(true) };
         let mut is_intact = true;
-        for object in objects.keys() {
+        for (object, _) in &objects.0 {
             if !object.is_part() || !garbage.has_packs() || garbage.has_object(id, object) {
                 continue;
             }

@@ -70,7 +70,7 @@ impl Repository {
             check_not_alias(snapshot, &scan)?;
         }
         if let Some(objects) = scan.snapshots.get_mut(snapshot) {
-            objects.retain(|object, _| !owned.infos().contains(&object));
+            objects.0.retain(|(object, _)| !owned.infos().contains(&object));
         }
         collector.mark(&scan, &mut garbage).await?;
         // Drop a damaged snapshot anyway and keep its packs, or two damaged snapshots would block each other.

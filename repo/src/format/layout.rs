@@ -35,6 +35,7 @@ use coffer_store::path::MAX_SEGMENT_BYTES;
 use coffer_table::name::is_name_char;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 
 const ROOT_PREFIX: &str = "__coffer_repository_";
 pub(crate) const REPO_INFO: &str = "__repo_info";
@@ -126,18 +127,30 @@ fn civil_from_days(days: u64) -> (u64, u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
-/// Identifies a snapshot by its validated label and timestamp.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "UncheckedId")]
+/// Identifies a snapshot by its validated label and timestamp. Cheap to clone.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "UncheckedId", into = "UncheckedId")]
 pub struct SnapshotId {
+    /// The label, a space and the timestamp. A space sorts before every character of a label.
+    text: Arc<str>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct UncheckedId {
     label: String,
     timestamp: String,
 }
 
-#[derive(Deserialize)]
-struct UncheckedId {
-    label: String,
-    timestamp: String,
+impl From<SnapshotId> for UncheckedId {
+    fn from(id: SnapshotId) -> UncheckedId {
+        UncheckedId { label: id.label().to_owned(), timestamp: id.timestamp().to_owned() }
+    }
+}
+
+impl fmt::Debug for SnapshotId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotId").field("label", &self.label()).field("timestamp", &self.timestamp()).finish()
+    }
 }
 
 impl TryFrom<UncheckedId> for SnapshotId {
@@ -153,23 +166,23 @@ impl SnapshotId {
     pub fn new(label: &str, timestamp: &str) -> Result<SnapshotId> {
         check_label(label)?;
         check_timestamp(timestamp)?;
-        Ok(SnapshotId { label: label.to_owned(), timestamp: timestamp.to_owned() })
+        Ok(SnapshotId { text: [label, " ", timestamp].concat().into() })
     }
 
     /// The label.
     pub fn label(&self) -> &str {
-        &self.label
+        &self.text[..self.text.len() - TIMESTAMP_PATTERN.len() - 1]
     }
 
     /// The timestamp.
     pub fn timestamp(&self) -> &str {
-        &self.timestamp
+        &self.text[self.text.len() - TIMESTAMP_PATTERN.len()..]
     }
 }
 
 impl fmt::Display for SnapshotId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "'{}' of {}", self.label, self.timestamp)
+        write!(f, "'{}' of {}", self.label(), self.timestamp())
     }
 }
 
@@ -489,7 +502,7 @@ impl Layout {
     }
 
     pub(crate) fn hold(&self, snapshot: &SnapshotId) -> String {
-        format!("{}/{}/{}", self.holds(), snapshot.label, snapshot.timestamp)
+        format!("{}/{}/{}", self.holds(), snapshot.label(), snapshot.timestamp())
     }
 
     pub(crate) fn parse_hold(&self, path: &str) -> Option<SnapshotId> {
@@ -498,7 +511,7 @@ impl Layout {
     }
 
     pub(crate) fn path_of(&self, snapshot: &SnapshotId, object: &SnapshotObject) -> String {
-        self.snapshot_object(&snapshot.label, &object.name())
+        self.snapshot_object(snapshot.label(), &object.name())
     }
 
     /// The path of the folder that holds all snapshots with this label.

@@ -3,6 +3,7 @@
 pub mod checksum;
 pub(crate) mod delta;
 pub(crate) mod fingerprint;
+pub(crate) mod head;
 pub(crate) mod health;
 pub(crate) mod index;
 pub mod info;

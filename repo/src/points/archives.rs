@@ -3,8 +3,8 @@
 use super::bases::{self, Base};
 use super::model::Surveyed;
 use crate::archive::segment::Segment;
+use crate::format::head::CompactHead;
 use crate::format::layout::{PackPrefix, SnapshotId};
-use crate::format::record::SegmentHead;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
 use crate::repository::shelf::Source;
@@ -55,7 +55,7 @@ impl AgedSegment {
     }
 
     /// Its description.
-    pub fn head(&self) -> &SegmentHead {
+    pub fn head(&self) -> &CompactHead {
         &self.segment.head
     }
 }

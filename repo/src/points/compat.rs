@@ -39,8 +39,14 @@ impl Repository {
     pub async fn restorable_ranges(&self, all: &[Listed]) -> Result<Vec<RestorableRange>> {
         let mut ranges: Vec<RestorableRange> = Vec::new();
         for database in self.recovery_points(all, Scope::All).await?.databases() {
-            let head =
-                |id| database.segments.iter().map(|one| &*one.segment.head).find(|head| Some(head.id) == id).cloned();
+            let head = |id| {
+                database
+                    .segments
+                    .iter()
+                    .map(|one| &*one.segment.head)
+                    .find(|head| Some(head.id) == id)
+                    .map(|head| head.expanded())
+            };
             for point in database.points().iter().filter(|point| point.condition() == Condition::Restorable) {
                 let Some((mut first, last)) = head(point.segments().next()).zip(head(point.segments().next_back()))
                 else {

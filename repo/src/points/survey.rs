@@ -7,6 +7,7 @@ use super::model::{Markers, Marks, Read, RecoveryPoint, Stored, Surveyed};
 use super::segment::renames_in;
 use super::{compute, route};
 use crate::archive::segment::{Segment, Segments, unless_outage};
+use crate::format::head::CompactHead;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::record::{Link, SegmentHead};
 use crate::repository::Repository;
@@ -286,11 +287,11 @@ fn sources_named<'a>(
     segments: &'a [Segment],
     renames: &RenamesBySegment,
 ) -> impl Iterator<Item = (&'a str, u64)> {
-    let has_name = move |head: &&SegmentHead| {
+    let has_name = move |head: &&CompactHead| {
         scope.has_name(&head.database)
             || renames.get(&head.id).into_iter().flatten().any(|(_, new)| scope.has_name(new))
     };
-    segments.iter().map(|one| &*one.head).filter(has_name).map(SegmentHead::source)
+    segments.iter().map(|one| &*one.head).filter(has_name).map(CompactHead::source)
 }
 
 /// Tells whether a segment is in `scope`.
@@ -299,7 +300,7 @@ fn selection<'a>(
     listed: &'a [Listed],
     segments: &'a [Segment],
     renames: &RenamesBySegment,
-) -> Box<dyn Fn(&SegmentHead) -> bool + Send + Sync + 'a> {
+) -> Box<dyn Fn(&CompactHead) -> bool + Send + Sync + 'a> {
     let summaries = listed.iter().filter_map(|one| one.summary.as_ref());
     match scope {
         Scope::All => Box::new(|_| true),

@@ -35,7 +35,7 @@ pub(crate) struct TopLevel {
 pub(crate) struct LabelFolder {
     pub(crate) label: String,
     pub(crate) objects: Vec<(SnapshotObject, Stat)>,
-    stray: Option<Stray>,
+    stray: Option<Box<Stray>>,
 }
 
 impl LabelFolder {
@@ -56,7 +56,7 @@ impl Repository {
         let mut top = self.root_folder().await?;
         let is_archive = |entry: &Entry| matches!(entry, Entry::Folder(path) if *path == self.layout.archive());
         if let Some(at) = top.foreign.iter().position(is_archive)
-            && let Ok(found) = unless_transient(self.entries_in(&self.layout.archive(), false).await)?
+            && let Ok((_, found)) = unless_transient(self.ids_in(&self.layout.archive()).await)?
         {
             top.has_renames = found.iter().any(|entry| entry.path() == self.layout.renames());
             top.has_misdated = found.iter().any(|entry| entry.path() == self.layout.misdated());
@@ -86,8 +86,7 @@ impl Repository {
 
     /// The entries beside the segments. People also move old snapshots to a folder named `archive`.
     fn foreign_in_archive(&self, mut entries: Vec<Entry>) -> Vec<Entry> {
-        let is_segment = |path: &str| path.rsplit('/').next().is_some_and(|name| name.parse::<PackPrefix>().is_ok());
-        entries.retain(|entry| !is_segment(entry.path()) && !stray::is_litter(self.layout.below_root(entry.path())));
+        entries.retain(|entry| !stray::is_litter(self.layout.below_root(entry.path())));
         let markers = [self.layout.renames(), self.layout.misdated(), self.layout.cuts()];
         entries.retain(|entry| markers.iter().all(|folder| folder != entry.path()));
         entries
@@ -105,7 +104,7 @@ impl Repository {
     fn classify(&self, label: String, Contents { objects, foreign }: Contents) -> LabelFolder {
         let known: Vec<&SnapshotObject> = objects.iter().map(|(object, _)| object).collect();
         let stray = stray::first_in_label(&self.layout.snapshot_folder(&label), &known, &foreign);
-        LabelFolder { stray: stray.map(|entry| Stray::of(&self.layout, entry, SNAPSHOT)), label, objects }
+        LabelFolder { stray: stray.map(|entry| Stray::of(&self.layout, entry, SNAPSHOT).into()), label, objects }
     }
 
     /// The folder of each label, or the reason why it cannot be listed. Many labels share their requests.
@@ -146,13 +145,13 @@ impl Repository {
         let or_stray = |(label, folder): (String, Result<LabelFolder>)| {
             folder.unwrap_or_else(|error| {
                 let stray = self.unlistable(&self.layout.snapshot_folder(&label), &error);
-                LabelFolder { label, objects: Vec::new(), stray: Some(stray) }
+                LabelFolder { label, objects: Vec::new(), stray: Some(stray.into()) }
             })
         };
         let folders: Vec<LabelFolder> = labels.into_iter().zip(listed).map(or_stray).collect();
         let mut strays = self.strays_among(&top.foreign).await?;
         strays.retain(|stray| stray.name.starts_with(prefix));
-        strays.extend(folders.iter().filter_map(|folder| folder.stray.clone()));
+        strays.extend(folders.iter().filter_map(|folder| folder.stray.as_deref().cloned()));
         Ok(Census { folders, strays })
     }
 
@@ -173,7 +172,7 @@ impl Repository {
     /// Lists the folder and [`Stray`] entries of one label. The top level is listed only if that folder is empty.
     pub(crate) async fn census_of(&self, label: &str) -> Result<Census> {
         let folder = self.label_folder(label).await?;
-        let mut strays = Vec::from_iter(folder.stray.clone());
+        let mut strays = Vec::from_iter(folder.stray.as_deref().cloned());
         if folder.objects.is_empty() && strays.is_empty() {
             strays = self.strays_among(&self.top_level().await?.foreign).await?;
             strays.retain(|stray| stray.name == label);
@@ -241,15 +240,29 @@ impl Repository {
     }
 
     pub(crate) async fn entries_in(&self, folder: &str, recursive: bool) -> Result<Vec<Entry>> {
-        let listing =
-            async { self.store.entries(folder, recursive).await?.take(MAX_SMALL_OBJECTS + 1).try_collect().await };
-        let entries: Result<Vec<Entry>> = listing.await;
-        let entries = entries.context(|| format!("list '{folder}'"))?;
-        if entries.len() > MAX_SMALL_OBJECTS {
-            return Err(Error::limit(format!(
-                "'{folder}' has more than {MAX_SMALL_OBJECTS} entries: remove the files that Coffer did not write"
-            )));
+        let mut all = Vec::new();
+        self.visit_entries(folder, recursive, &mut |entry| all.push(entry)).await.map(|()| all)
+    }
+
+    /// The entries of a folder that are named like segments, and the others.
+    pub(crate) async fn ids_in(&self, folder: &str) -> Result<(BTreeSet<PackPrefix>, Vec<Entry>)> {
+        let (mut ids, mut others) = (Vec::<PackPrefix>::new(), Vec::new());
+        let mut sort = |entry: Entry| match entry.path().rsplit('/').next().and_then(|name| name.parse().ok()) {
+            Some(id) => ids.push(id),
+            None => others.push(entry),
+        };
+        self.visit_entries(folder, false, &mut sort).await.map(|()| (ids.into_iter().collect(), others))
+    }
+
+    async fn visit_entries(&self, folder: &str, recursive: bool, visit: &mut (dyn FnMut(Entry) + Send)) -> Result<()> {
+        let doing = || format!("list '{folder}'");
+        let mut entries = self.store.entries(folder, recursive).await.context(doing)?;
+        for _ in 0..=MAX_SMALL_OBJECTS {
+            let Some(entry) = entries.try_next().await.context(doing)? else { return Ok(()) };
+            visit(entry);
         }
-        Ok(entries)
+        Err(Error::limit(format!(
+            "'{folder}' has more than {MAX_SMALL_OBJECTS} entries: remove the files that Coffer did not write"
+        )))
     }
 }

@@ -9,6 +9,7 @@ use super::segment_cache::KnownSegments;
 use super::shelf::{Key, RECENT_MS, Shared, Shelf, Slot, Source};
 use crate::format::checksum::Checksum;
 use crate::format::fingerprint::PackUse;
+use crate::format::head::CompactHead;
 use crate::format::health::HealthRecord;
 use crate::format::index::BatchKeys;
 use crate::format::layout::{PackId, SnapshotId, SnapshotObject};
@@ -197,13 +198,14 @@ impl SummaryCache {
     }
 
     /// `source` is [`Source::Known`] or [`Source::Index`]. Returns the copy of the head that is kept.
-    pub(crate) fn record_head(&self, head: SegmentHead, previous: Option<Link>, source: Source) -> Arc<SegmentHead> {
-        let all = &mut self.lock().repositories;
-        let mut others = all.values().filter_map(|one| one.segments.head(head.id, Source::Index));
-        let same = others.find(|other| *other.0 == head && other.1 == previous);
-        let shared = same.unwrap_or_else(|| Arc::new((Arc::new(head), previous)));
-        all.entry(self.repository).or_default().segments.record_head(Arc::clone(&shared), source);
-        Arc::clone(&shared.0)
+    pub(crate) fn record_head(&self, head: SegmentHead, previous: Option<Link>, source: Source) -> Arc<CompactHead> {
+        let (head, all) = (CompactHead::new(head, previous), &mut self.lock().repositories);
+        let same =
+            all.values().filter_map(|one| one.segments.head(head.id, Source::Index)).find(|other| **other == head);
+        let own = &mut all.entry(self.repository).or_default().segments;
+        let shared = same.unwrap_or_else(|| own.share_series(head));
+        own.record_head(Arc::clone(&shared), source);
+        shared
     }
 
     pub(crate) fn batch(&self, path: &str, stat: Stat) -> Option<Arc<BatchKeys>> {

@@ -140,6 +140,7 @@ impl Repository {
             report.warnings.push(format!("{NOT_STORED}, so other clusters do not know it: {error}"));
             was_refused = true;
         }
+        health.snapshots.retain(|_, known| known.damage().is_some());
         let archive = self.conclude_archive(inventory, &archived, examiner, stamp.is_some(), &mut report);
         let (is_unstored, damaged) = Box::pin(archive).await?;
         let (was_refused, databases) = (was_refused || is_unstored, databases(inventory, &health, &damaged));

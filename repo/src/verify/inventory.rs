@@ -187,6 +187,7 @@ impl Repository {
         references.stored =
             self.extend_listing(listing, &references.packs.keys().map(PackId::prefix).collect()).await?.packs;
         let mut inventory = Inventory { baseline, ..self.describe(&heads, strays, &request.scope).await? };
+        heads.iter_mut().for_each(SnapshotHead::release_names);
         let segments =
             if let Some(known) = known { known.segments } else { &self.list_segments(inventory.trust()).await? };
         inventory.archive = Box::pin(self.check_archive(

@@ -111,6 +111,11 @@ impl SnapshotHead {
         heads.sort_by(|left, right| (&left.source, left.sequence).cmp(&(&right.source, right.sequence)));
     }
 
+    /// Frees what is needed only to read and describe its objects.
+    pub(super) fn release_names(&mut self) {
+        (self.parts, self.others) = Default::default();
+    }
+
     pub(super) fn is_from_cache(&self) -> bool {
         self.others.iter().any(|object| object.kind == ObjectKind::Info)
     }
@@ -156,7 +161,9 @@ impl Repository {
             Scope::Schedule { label_prefix, .. } => self.census(&self.top_level().await?, label_prefix).await?,
         };
         let heads = read_many(census.folders, |folder| self.heads_of(folder, scope, trust).boxed()).await?;
-        Ok((heads.into_iter().flatten().collect(), census.strays))
+        let mut all = Vec::with_capacity(heads.len());
+        all.extend(heads.into_iter().flatten());
+        Ok((all, census.strays))
     }
 
     async fn heads_of(&self, folder: LabelFolder, scope: &Scope, trust: shelf::Source) -> Result<Vec<SnapshotHead>> {
@@ -233,15 +240,20 @@ impl Repository {
 
     /// Checks the objects in each snapshot's `others` against the hashes in their names, and records any damage.
     pub(super) async fn check_metas(&self, heads: &mut [SnapshotHead]) -> Result<()> {
+        let all = &*heads;
+        let wanted = all.iter().enumerate().filter(|(_, head)| head.reading == Reading::All);
         let objects =
-            heads.iter().enumerate().filter(|(_, head)| head.reading == Reading::All).flat_map(|(index, head)| {
-                head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
-            });
-        let check = |(index, path, checksum): (usize, String, Checksum)| {
-            async move { Ok(damage_of(self.check_hash(&path, checksum).await)?.err().map(|why| (index, path, why))) }
-                .boxed()
+            Vec::from_iter(wanted.flat_map(|(index, head)| (0..head.others.len()).map(move |at| (index, at))));
+        let check = |(index, at): (usize, usize)| {
+            async move {
+                let object = &all[index].others[at];
+                let path = self.layout.path_of(&all[index].id, object);
+                Ok(damage_of(self.check_hash(&path, object.checksum).await)?.err().map(|why| (index, path, why)))
+            }
+            .boxed()
         };
-        for (index, path, problem) in read_many(objects.collect(), check).await?.into_iter().flatten() {
+        let found = read_many(objects, check).await?;
+        for (index, path, problem) in found.into_iter().flatten() {
             self.summary_cache.iter().for_each(|cache| cache.forget_info(&path));
             heads[index].damage.push((path, problem));
         }

@@ -40,7 +40,7 @@ impl Repository {
         let all = &*heads;
         let find = |at: usize| {
             async move {
-                let (head, mut uses) = (&all[at], Vec::new());
+                let (head, mut uses) = (&all[at], Vec::with_capacity(all[at].parts.len()));
                 for (name, stat) in &head.parts {
                     let Ok(found) = unless_transient(self.packs_named_by(&head.id, name, *stat, Source::Known).await)?
                     else {

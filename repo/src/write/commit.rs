@@ -42,6 +42,8 @@ pub struct Draft<'a> {
     pub sharing: Option<Sharing<'a>>,
     /// The row counts of a scheduled snapshot.
     pub tally: Option<Tally>,
+    /// False if the job has most likely uploaded no pack. Its folder is then listed only if a manifest names it.
+    pub expects_own_packs: bool,
     /// The uploaded parts, once `info` names layered ones.
     replaced: Vec<ManifestRef>,
 }
@@ -57,6 +59,7 @@ impl<'a> Draft<'a> {
             fresh_bases: None,
             sharing: None,
             tally: None,
+            expects_own_packs: true,
             replaced: Vec::new(),
         }
     }
@@ -194,7 +197,10 @@ impl Repository {
             };
             Ok(known)
         };
-        let (listing, jobs) = (draft.fresh_bases.map(|bases| bases.listing.clone()).unwrap_or_default(), [own].into());
+        let (listing, jobs) = (
+            draft.fresh_bases.map(|bases| bases.listing.clone()).unwrap_or_default(),
+            draft.expects_own_packs.then_some(own).into_iter().collect(),
+        );
         let (there, folder, references, unusable, listing, dropped_base, guard, meta) = join!(
             self.check_there(),
             self.folder_of(draft),

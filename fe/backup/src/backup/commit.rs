@@ -61,6 +61,7 @@ impl<'a> Commit<'a> {
         let info = snapshot::info(self.job, self.manifests, reference, self.cluster.clone());
         let mut draft = Draft::new(info, snapshot::origin(self.job), &ids);
         draft.tally.clone_from(&self.tally);
+        draft.expects_own_packs = self.manifests.iter().any(|part| part.data_bytes > part.reused_bytes);
         draft.unwritten_meta = self.defers_meta().then_some(stored);
         draft.fresh_bases = bases.is_fresh().then_some(&bases.contents);
         draft.sharing = self.may_share.then(|| Sharing::new(&meta, &bases.contents, &ancestors));

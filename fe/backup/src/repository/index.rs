@@ -15,6 +15,8 @@ use std::time::Duration;
 const MIN_SNAPSHOTS: usize = 32;
 /// With this many, the update no longer waits for the repository's backups to end.
 const MAX_SNAPSHOTS: usize = 2_000;
+/// With this many, it also waits for retention and verification. Each of the three keeps a whole listing in memory.
+const LARGE_RUN: usize = 256;
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -27,7 +29,10 @@ impl Duty for Indexes {
         for id in state.repositories.values().filter(|one| !one.read_only).map(|one| one.id) {
             let (has_waited, count) =
                 (plan.has_waited(&id, MIN_INTERVAL), self.0.state_of(id).unindexed.load(Ordering::Relaxed));
-            if has_waited && count >= MIN_SNAPSHOTS && (count >= MAX_SNAPSHOTS || !is_busy(state, id)) {
+            if has_waited
+                && count >= MIN_SNAPSHOTS
+                && (count >= MAX_SNAPSHOTS || !is_busy(state, id) && (count < LARGE_RUN || !has_passes(state)))
+            {
                 plan.start(id);
             }
         }
@@ -47,4 +52,14 @@ fn is_busy(state: &State, repository: RepositoryId) -> bool {
     let schedules = state.schedules.values().filter(|one| one.spec.repository == repository);
     schedules.flat_map(|one| one.targets.values()).any(|target| target.ticket.is_some())
         || state.backups.values().any(|job| job.repository == repository && !job.state.is_over())
+}
+
+/// Whether a schedule has a copy or a retention pass to do. That pass follows its verification.
+fn has_passes(state: &State) -> bool {
+    state.schedules.values().any(|one| one.pending_retention().next().is_some())
+        || state
+            .extensions()
+            .schedule_copies
+            .values()
+            .any(|copies| copies.is_retention_due || !copies.pending.is_empty())
 }

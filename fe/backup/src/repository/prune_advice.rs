@@ -5,7 +5,7 @@ use crate::repository_state::RepositoryState;
 use coffer_fe_cluster::segments;
 use coffer_fe_meta::catalog::schedule::{CONTINUOUS_RETENTION, Schedule};
 use coffer_fe_meta::state::State;
-use coffer_repo::archive::SegmentHead;
+use coffer_repo::archive::CompactHead;
 use coffer_repo::{PruneAdvice, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ impl Advice {
 }
 
 impl PruneAdvice for Advice {
-    fn promised_ms(&self, head: &SegmentHead) -> Option<u64> {
+    fn promised_ms(&self, head: &CompactHead) -> Option<u64> {
         // A running pass may be about to expire the snapshot that the prune would take as the new base.
         let promised_ms = *self.promises.get(&head.schedule_id)?;
         Some(if self.repository.is_expiring(&head.schedule_id) { u64::MAX } else { promised_ms })

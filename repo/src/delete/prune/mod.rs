@@ -193,7 +193,7 @@ impl Repository {
         for (id, objects) in &scan.snapshots {
             let infos = objects.keys().filter(|object| object.kind == ObjectKind::Info);
             let roots: Vec<_> = infos.map(|info| collector.roots.get(&(id.clone(), info.clone()))).collect();
-            for (object, stat) in objects {
+            for (object, stat) in &objects.0 {
                 // If the snapshot still has an `__info_` object, keep its `__drop_` marker: that drop may yet proceed.
                 let is_needed = roots.iter().any(|root| match (root, object.kind) {
                     (Some(Ok(root)), ObjectKind::Manifest(_) | ObjectKind::Meta) => root.names(object),

@@ -3,8 +3,8 @@
 use super::archive::batches;
 use super::report::Tally;
 use crate::delete::collector::Collector;
+use crate::format::head::CompactHead;
 use crate::format::layout::{PackPrefix, SnapshotId};
-use crate::format::record::SegmentHead;
 use crate::protect::lease::Remover;
 use crate::repository::Repository;
 use crate::repository::objects::Packs;
@@ -30,7 +30,7 @@ impl Repository {
         &'a self,
         remover: &'a Remover,
         expiring: &'a BTreeSet<SnapshotId>,
-        adjust: &'a (dyn Fn(&mut SegmentHead) + Sync),
+        adjust: &'a (dyn Fn(&mut CompactHead) + Sync),
     ) -> BoxFuture<'a, Result<SegmentExpiry>> {
         Box::pin(async move {
             let repository = self.lock_aware().await?;

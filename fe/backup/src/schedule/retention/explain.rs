@@ -12,7 +12,7 @@ use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_cluster::segments;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use coffer_repo::archive::SegmentHead;
+use coffer_repo::archive::CompactHead;
 use coffer_repo::points::AgedSegment;
 use coffer_repo::{Listed, SegmentExpiry};
 use coffer_stdx::Result;
@@ -144,7 +144,7 @@ async fn range_rows(
     }
     // The next run writes the policy into the archives that the schedule continues. An ended archive keeps its own.
     let (retention_ms, is_promised) = (segments::retention_ms(schedule)?, promise_ms(schedule).is_some());
-    let adjust = &|head: &mut SegmentHead| {
+    let adjust = &|head: &mut CompactHead| {
         let is_own = (&head.cluster_id, &head.schedule_id) == (&state.cluster_id, &schedule.id);
         if is_own && state.history.archive(DbId(head.database_id), &schedule.id).is_some() {
             (head.retention_ms, head.is_promised) = (retention_ms, is_promised);
