@@ -25,6 +25,12 @@ pub(crate) struct Markers {
 }
 
 impl Markers {
+    pub(crate) fn retain(&mut self, stays: impl Fn(&PackPrefix) -> bool) {
+        self.cuts.retain(&stays);
+        self.ends.retain(|(id, _)| stays(id));
+        self.promised.iter_mut().for_each(|all| all.retain(&stays));
+    }
+
     pub(crate) fn end_of(&self, id: PackPrefix) -> Option<u64> {
         self.ends.range((id, 0)..=(id, u64::MAX)).next_back().map(|(_, number)| *number)
     }

@@ -44,7 +44,9 @@ impl Repository {
     /// Lists the `wanted` segments, which are either those of one label or all.
     pub(crate) async fn list_archive(&self, wanted: &[&Segment]) -> Result<ArchiveListing> {
         let objects = wanted.iter().map(|one| one.known_last.saturating_mul(2) | 1).fold(0, u64::saturating_add);
-        let is_cheaper = wanted.len() as u64 > 2 + objects / 1_000 && !self.store.has_folders();
+        // HDFS takes a request per folder either way, and makes those of one listing one by one.
+        let is_cheaper =
+            wanted.len() as u64 > 2 + objects / 1_000 && (!self.store.has_folders() || self.may_be_mount_point());
         if is_cheaper && objects >= MIN_SPLIT_OBJECTS {
             let list = |digit: u8| {
                 async move {

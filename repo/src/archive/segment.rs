@@ -7,7 +7,7 @@ use crate::format::info::to_json;
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
 use crate::repository::Repository;
-use crate::repository::objects::{concurrently, if_present, read_many};
+use crate::repository::objects::{concurrently, concurrently_small, if_present};
 use crate::repository::segment_cache::KnownSegments;
 use crate::repository::shelf::Source;
 use bytes::Bytes;
@@ -221,7 +221,7 @@ impl Repository {
             let salt = PackPrefix::random();
             unknown.sort_by_cached_key(|id| Checksum::of(format!("{salt}{id}").as_bytes()));
         }
-        let heads = read_many(unknown, |id| self.read_head(id, source).boxed()).await?;
+        let heads = concurrently_small(unknown, |id| self.read_head(id, source).boxed()).await?;
         found.extend(heads.into_iter().flatten().map(|segment| (segment.head.id, segment)));
         for (head, last) in self.open_segments.values() {
             let lost = || Segment::new(head.clone(), None);

@@ -18,7 +18,7 @@ use crate::format::stray::Stray;
 use crate::protect::lease::{FoundLease, Remover};
 use crate::read::census::TopLevel;
 use crate::repository::Repository;
-use crate::repository::objects::{PARALLEL, Stat, concurrently, read_many, unless_transient};
+use crate::repository::objects::{PARALLEL, Stat, concurrently, concurrently_small, unless_transient};
 use crate::repository::shelf::Source;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{FutureExt, TryFutureExt};
@@ -178,7 +178,7 @@ impl<'a> Collector<'a> {
             }
             .boxed()
         };
-        for (key, root) in read_many(new, read).await? {
+        for (key, root) in concurrently_small(new, read).await? {
             if !root.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
                 self.roots.insert(key, root);
             }

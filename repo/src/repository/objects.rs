@@ -60,7 +60,7 @@ pub(crate) fn concurrently<'a, I: Send + 'a, T: Send + 'a>(
 }
 
 /// Like [`concurrently`], [`PARALLEL_SMALL`] at a time.
-pub(crate) fn read_many<'a, I: Send + 'a, T: Send + 'a>(
+pub(crate) fn concurrently_small<'a, I: Send + 'a, T: Send + 'a>(
     items: Vec<I>,
     request: impl Fn(I) -> BoxFuture<'a, Result<T>> + Send + 'a,
 ) -> BoxFuture<'a, Result<Vec<T>>> {

@@ -8,7 +8,7 @@ use crate::archive::ends::Hole;
 use crate::archive::segment::{Damage, Segment, Segments};
 use crate::format::layout::{PackId, PackPrefix};
 use crate::repository::Repository;
-use crate::repository::objects::{read_many, unless_transient};
+use crate::repository::objects::{concurrently_small, unless_transient};
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +94,7 @@ impl Repository {
             }
         }
         let read = |id| async move { Ok((id, self.segment_damage(id).await?)) }.boxed();
-        Ok(read_many(Vec::from_iter(wanted), read).await?.into_iter().collect())
+        Ok(concurrently_small(Vec::from_iter(wanted), read).await?.into_iter().collect())
     }
 
     async fn warning_of_holes(&self, segments: &Segments) -> Result<Option<String>> {

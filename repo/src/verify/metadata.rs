@@ -13,7 +13,7 @@ use crate::format::summary::SnapshotSummary;
 use crate::protect::lease::Remover;
 use crate::read::census::LabelFolder;
 use crate::repository::Repository;
-use crate::repository::objects::{Stat, read_many};
+use crate::repository::objects::{Stat, concurrently_small};
 use crate::repository::parts::is_catalog;
 use crate::repository::shelf;
 use crate::repository::summary_cache::Described;
@@ -160,7 +160,7 @@ impl Repository {
             Scope::Label { label, .. } => check_label(label).map(|()| self.census_of(label))?.await?,
             Scope::Schedule { label_prefix, .. } => self.census(&self.top_level().await?, label_prefix).await?,
         };
-        let heads = read_many(census.folders, |folder| self.heads_of(folder, scope, trust).boxed()).await?;
+        let heads = concurrently_small(census.folders, |folder| self.heads_of(folder, scope, trust).boxed()).await?;
         let mut all = Vec::with_capacity(heads.len());
         all.extend(heads.into_iter().flatten());
         Ok((all, census.strays))
@@ -252,7 +252,7 @@ impl Repository {
             }
             .boxed()
         };
-        let found = read_many(objects, check).await?;
+        let found = concurrently_small(objects, check).await?;
         for (index, path, problem) in found.into_iter().flatten() {
             self.summary_cache.iter().for_each(|cache| cache.forget_info(&path));
             heads[index].damage.push((path, problem));

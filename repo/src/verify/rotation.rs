@@ -7,7 +7,7 @@ use crate::format::fingerprint::Fingerprint;
 use crate::format::layout::PackId;
 use crate::read::health::Health;
 use crate::repository::Repository;
-use crate::repository::objects::{Stat, read_many, unless_transient};
+use crate::repository::objects::{Stat, concurrently_small, unless_transient};
 use crate::repository::shelf::Source;
 use crate::write::references::Listing;
 use coffer_stdx::Result;
@@ -53,7 +53,7 @@ impl Repository {
             .boxed()
         };
         let waiting = Vec::from_iter((0..heads.len()).filter(may_wait));
-        let found = read_many(waiting, find).await?;
+        let found = concurrently_small(waiting, find).await?;
         for (at, uses) in found.into_iter().flatten() {
             (heads[at].reading, heads[at].uses) = (Reading::Nothing, uses);
         }

@@ -19,7 +19,7 @@ use crate::format::tally::Tally;
 use crate::read::census::TopLevel;
 use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
 use crate::repository::Repository;
-use crate::repository::objects::{Stat, if_present, read_many, unless_transient};
+use crate::repository::objects::{Stat, concurrently_small, if_present, unless_transient};
 use crate::repository::shelf::Source;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
@@ -166,7 +166,7 @@ impl Infos {
             }
             .boxed()
         };
-        Ok(read_many(ids, check).await?.into_iter().flatten().collect())
+        Ok(concurrently_small(ids, check).await?.into_iter().flatten().collect())
     }
 
     /// What a snapshot refers to, by a read of its info since the listing.

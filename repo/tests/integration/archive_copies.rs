@@ -412,3 +412,44 @@ async fn the_loss_of_the_whole_archive_folder_is_damage_if_it_was_promised() {
     repository.prune(&Remover::default(), false).await.unwrap();
     assert_damaged(&repository, &archive.join("1".repeat(16)).join("records/0000000000")).await;
 }
+
+#[tokio::test]
+async fn the_verification_of_one_snapshot_finds_that_the_whole_archive_is_lost() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [repository, _] = promised_archives([dirs[0].path(), dirs[1].path()]).await;
+    std::fs::remove_dir_all(records(dirs[0].path())[0].ancestors().nth(3).unwrap()).unwrap();
+    let mut request = everything();
+    request.scope = Scope::Label { label: sample::id().label().to_owned(), timestamp: None };
+    assert_eq!(repository.verify(&request, &()).await.unwrap().damaged_objects, 5);
+}
+
+#[tokio::test]
+async fn a_later_promise_covers_the_earlier_segments() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [repository, _] = promised_archives([dirs[0].path(), dirs[1].path()]).await;
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert!(
+        dirs[0]
+            .path()
+            .join(repository.layout().root())
+            .join("__coffer_repository_.promised")
+            .join(sample::PREFIX)
+            .exists()
+    );
+}
+
+#[tokio::test]
+async fn a_prune_visits_the_marker_of_an_expired_segment_once() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [repository, _] = promised_archives([dirs[0].path(), dirs[1].path()]).await;
+    std::fs::remove_dir_all(dirs[0].path().join(repository.layout().snapshot_folder(sample::id().label()))).unwrap();
+    let (sender, deleted) = std::sync::mpsc::channel();
+    let store = coffer_store::faulty::Faulty::new(crate::archive::store(dirs[0].path()), move |call| {
+        if call.path.contains(".promised/2222") {
+            sender.send(call.operation).unwrap();
+        }
+        None
+    });
+    repository.through(std::sync::Arc::new(store)).unwrap().prune(&Remover::default(), false).await.unwrap();
+    assert_eq!(Vec::from_iter(deleted.try_iter()), ["delete"]);
+}

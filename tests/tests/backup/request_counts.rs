@@ -117,8 +117,8 @@ async fn measure(databases: u64, age: Age) -> Result<Counts> {
     )
     .await?;
     settle(cluster).await?;
-    let mut runs = 0;
-    while runs < 2 || (age == Age::Indexed && count(&by_activity(cluster).await?, "index") == 0) {
+    let (mut runs, index) = (0, cluster.location("safe") + "/__coffer_repository_safe/__coffer_repository_.index");
+    while runs < 2 || (age == Age::Indexed && !std::path::Path::new(index.trim_start_matches("file://")).exists()) {
         ensure!(runs < MAX_RUNS, "no index after {runs} runs");
         run(cluster).await?;
         runs += 1;

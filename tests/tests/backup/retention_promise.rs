@@ -173,3 +173,47 @@ async fn a_copy_that_begins_with_several_snapshots_gets_the_changes_between_them
     "far".clone_into(&mut db.repository);
     db.check_moments(&site, &moments).await
 }
+
+/// Flips a bit in a way that no listing shows.
+fn rot(path: &std::path::Path) -> Outcome {
+    let (mut bytes, modified) = (std::fs::read(path)?, path.metadata()?.modified()?);
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(path, bytes)?;
+    Ok(std::fs::File::open(path)?.set_modified(modified)?)
+}
+
+fn meta_of(db: &Database<'_>, label: &str) -> std::path::PathBuf {
+    db.files(&format!("__ss_{label}")).into_iter().find(|path| path.to_string_lossy().contains("/__meta_")).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_stays_if_its_changes_would_depend_on_a_rotten_record_or_base() -> Outcome {
+    for is_record in [true, false] {
+        let site = Site::small().await?;
+        let mut db = site.database("d").await?;
+        let first = start(&mut db, PROMISE).await?;
+        db.load("t", 1).await?;
+        settle(&db).await?;
+        let record = db.files("archive").into_iter().find(|path| path.ends_with("records/0000000001")).unwrap();
+        let second = run(&mut db).await?;
+        rot(&if is_record { record } else { meta_of(&db, &first) })?;
+        let moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+        run(&mut db).await?;
+        assert!(db.labels_in("d").await?.contains(&second), "{is_record}");
+        db.check_moments(&site, &moments).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_with_rotten_metadata_replaces_no_older_one() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    let first = start(&mut db, "'continuous' = '1 SECOND', 'keep_last' = '2'").await?;
+    let second = run(&mut db).await?;
+    rot(&meta_of(&db, &second))?;
+    run(&mut db).await?;
+    assert!(db.labels_in("d").await?.contains(&first));
+    Ok(())
+}

@@ -10,7 +10,7 @@ use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
 use crate::repository::advice::PruneAdvice;
-use crate::repository::objects::{Packs, concurrently, read_many, unless_transient};
+use crate::repository::objects::{Packs, concurrently, concurrently_small, unless_transient};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream, try_join};
@@ -181,7 +181,7 @@ impl Repository {
     ) -> Result<Vec<ListedSegment>> {
         let list =
             |id: PackPrefix| async move { Ok((id, self.entries_in(&self.layout.segment(id), true).await?)) }.boxed();
-        let listed = read_many(ids.to_vec(), list).await?;
+        let listed = concurrently_small(ids.to_vec(), list).await?;
         // The last record is locked at least as long as the rest.
         let last_record = |(id, entries): &(PackPrefix, Vec<Entry>)| {
             let last = entries.iter().filter_map(|entry| self.layout.parse_record(*id, entry.path())).max();
@@ -206,7 +206,7 @@ impl Repository {
 
     pub(super) async fn delete_segments(&self, segments: Vec<ListedSegment>, has_renames: bool) -> Result<()> {
         let (layout, ids) = (&self.layout, Vec::from_iter(segments.iter().map(|segment| segment.id)));
-        concurrently(ids.clone(), |id| self.mark_expired(id).boxed()).await?;
+        concurrently_small(ids.clone(), |id| self.mark_expired(id).boxed()).await?;
         self.delete_markers(&ids).await?;
         let delete_folders = |folder: fn(&Layout, PackPrefix) -> String| {
             concurrently(ids.clone(), move |id| self.delete(folder(layout, id), true).boxed())
@@ -238,11 +238,11 @@ impl Repository {
     /// `segments` are those that stay. `clock` caches the store's time.
     pub(super) async fn prune_markers(&self, segments: &Segments, clock: &mut Option<u64>) -> Result<()> {
         let (ids, markers) = (segments.ids(), &segments.markers);
-        for (id, path) in self.marker_paths(markers, |id| !ids.contains(id)) {
-            if self.is_gone(id, Vec::new()).await? {
-                self.delete(path, false).await?;
-            }
-        }
+        let if_orphaned = |(id, path): (PackPrefix, String)| {
+            async move { Ok(self.is_gone(id, Vec::new()).await?.then_some(path)) }.boxed()
+        };
+        let orphaned = concurrently(self.marker_paths(markers, |id| !ids.contains(id)), if_orphaned).await?;
+        self.delete_all(orphaned.into_iter().flatten().collect()).await?;
         self.add_promise_markers(segments).await;
         if !markers.cuts.is_subset(&ids) {
             let now_ms = self.store_time(clock).await?;

@@ -147,6 +147,7 @@ impl Repository {
         let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
         let (going, segments) = (BTreeSet::from_iter(&expired.segments), archive::batches(&archive, &expired.segments));
         archive.readable.retain(|one| !going.contains(&one.head.id));
+        archive.markers.retain(|id| !going.contains(id));
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
         collector.mark(&scan, &mut garbage).await?;
         for (id, objects) in &scan.snapshots {

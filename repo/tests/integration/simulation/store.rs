@@ -88,6 +88,7 @@ impl fmt::Display for Request {
         let stem = path.rsplit_once('.').map_or(path, |(stem, _)| stem);
         match (self.target, self.marker) {
             (Target::Intent | Target::ClockProbe, _) => write!(f, "{verb:?} {:?}", self.target),
+            _ if path.starts_with("verification/") => write!(f, "{verb:?} a health record"),
             (_, Some(number)) => write!(f, "{verb:?} {stem} #{number}"),
             (_, None) => write!(f, "{verb:?} {stem}"),
         }
