@@ -39,8 +39,10 @@ impl Repository {
                 continue;
             }
             packs.extend(known.iter().flat_map(|known| &known.packs));
-            self.known_segments(|known| known.suspects.remove(&id));
             let (damage, found) = self.examine_segment(segment, packs, examiner).await?;
+            self.known_segments(
+                |known| if damage.is_some() { known.suspects.insert(id) } else { known.suspects.remove(&id) },
+            );
             if self.was_pruned(id, segment.marked_end).await? && !self.open_segments.contains_key(&id) {
                 continue;
             }

@@ -183,8 +183,8 @@ fn rot(path: &std::path::Path) -> Outcome {
     Ok(std::fs::File::open(path)?.set_modified(modified)?)
 }
 
-fn meta_of(db: &Database<'_>, label: &str) -> std::path::PathBuf {
-    db.files(&format!("__ss_{label}")).into_iter().find(|path| path.to_string_lossy().contains("/__meta_")).unwrap()
+fn meta_of(db: &Database<'_>, label: &str) -> Option<std::path::PathBuf> {
+    db.files(&format!("__ss_{label}")).into_iter().find(|path| path.to_string_lossy().contains("/__meta_"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,7 +197,7 @@ async fn a_snapshot_stays_if_its_changes_would_depend_on_a_rotten_record_or_base
         settle(&db).await?;
         let record = db.files("archive").into_iter().find(|path| path.ends_with("records/0000000001")).unwrap();
         let second = run(&mut db).await?;
-        rot(&if is_record { record } else { meta_of(&db, &first) })?;
+        rot(&if is_record { record } else { meta_of(&db, &first).unwrap() })?;
         let moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
         run(&mut db).await?;
         assert!(db.labels_in("d").await?.contains(&second), "{is_record}");
@@ -212,7 +212,7 @@ async fn a_snapshot_with_rotten_metadata_replaces_no_older_one() -> Outcome {
     let mut db = site.database("d").await?;
     let first = start(&mut db, "'continuous' = '1 SECOND', 'keep_last' = '2'").await?;
     let second = run(&mut db).await?;
-    rot(&meta_of(&db, &second))?;
+    rot(&meta_of(&db, &second).unwrap())?;
     run(&mut db).await?;
     assert!(db.labels_in("d").await?.contains(&first));
     Ok(())

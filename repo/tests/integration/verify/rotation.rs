@@ -146,3 +146,17 @@ async fn a_new_leader_uses_the_baseline_unless_that_is_damaged() {
     assert_eq!((site.turn(2, 2, 30).await, site.has_read("/records/0000000001")), (0, true));
     assert_eq!((site.turn(3, 3, 40).await, site.has_read("/records/0000000001")), (0, false));
 }
+
+#[tokio::test]
+async fn a_job_counts_the_damage_that_others_have_recorded_since_its_listing() {
+    let site = Site::new(true).await;
+    let (repository, request) =
+        (&site.repository, Request { selection: Selection::Range { first: 1, last: 1 }, ..everything() });
+    let inventory = repository.inventory_of_turn(&request, 0, None).await.unwrap();
+    let pack = site.objects.iter().find(|path| path.contains("/archive/") && path.contains("/packs/")).unwrap();
+    site.edit(pack, |bytes| bytes[20] ^= 1);
+    for _ in 0..2 {
+        repository.verify_and_record(&everything(), &()).await.unwrap();
+    }
+    assert_eq!(repository.conclude(&inventory, BTreeSet::new(), repository, None).await.unwrap().damaged_snapshots, 1);
+}
