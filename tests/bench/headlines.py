@@ -43,7 +43,7 @@ HEADLINES = {
         {"from the last restored commit to the loss": "{}"},
     ),
     "fleet-databases": Headline(
-        "Recovery of 1,000 tiny databases, on simulated S3 with 30 ms per request",
+        "Recovery of 1,000 tiny databases with 30 days of history, on simulated S3 with 30 ms per request",
         {"restore-all from safe, time": "{}"},
     ),
     "protection": Headline(

@@ -20,6 +20,8 @@ from .stored import ROOTS
 DATABASES, RUNS, RECORDS = 8, 4, 2
 # The number of these objects depends on timing.
 BATCHED = ("log", "index batch")
+# The first run builds the first. Whether the real run that both histories start from leaves end markers depends on timing.
+UNCOMPARED = ("verification state", "archive/cuts/*_*")
 EXPECTED_DIFFERENCES = (
     # The overwrite that ends a generated history.
     "record.changes.dropped",
@@ -48,8 +50,7 @@ def census(bucket: Bucket) -> set[str]:
     for name, root in ROOTS.items():
         counts: Counter[str] = Counter()
         for one in bucket.below(root):
-            # Left out by the generator, and built by the first run.
-            if (what := kind(one.key.removeprefix(root))) == "verification state":
+            if (what := kind(one.key.removeprefix(root))) in UNCOMPARED:
                 continue
             counts[what] += 1
             if what == "record" or one.body.startswith(b"{"):
