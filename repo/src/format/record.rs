@@ -236,3 +236,16 @@ impl Record {
         Ok((Record { tablets: body.tablets, ..record }, link))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The third commit after a snapshot. Each has added one file.
+    #[test]
+    fn the_count_of_earlier_items_is_read_and_written_as_its_fixture_has_it() {
+        let (record, _) = Record::decode(include_bytes!("../../tests/data/records/counted"), "fixture").unwrap();
+        assert_eq!((record.number, record.earlier_items, record.items()), (3, Some(2), 1));
+        assert_eq!(Record::decode(&record.encode().unwrap().0, "copy").unwrap().0.earlier_items, Some(2));
+    }
+}
