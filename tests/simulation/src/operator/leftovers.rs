@@ -150,7 +150,16 @@ impl Operator<'_> {
     /// Without snapshots, PRUNE must leave nothing that grows with the repository's past.
     pub(crate) async fn check_emptied_repositories(&self) -> Result<()> {
         for repository in REPOSITORIES {
-            self.insist(&format!("PRUNE REPOSITORY {repository}")).await?;
+            // The remains of an unfinished snapshot keep its segment, which the next PRUNE deletes.
+            let objects = bucket::named(repository).list("");
+            let is_unfinished = |path: &str| {
+                let folder = path.rsplit_once('/').map_or(path, |(folder, _)| folder);
+                let marker = format!("{folder}/__drop_");
+                folder.contains("/__ss_") && !objects.iter().any(|other| other.path.starts_with(&marker))
+            };
+            for _ in 0..=u8::from(objects.iter().any(|object| is_unfinished(&object.path))) {
+                self.insist(&format!("PRUNE REPOSITORY {repository}")).await?;
+            }
             let mut left: Vec<String> =
                 bucket::named(repository).list("").into_iter().map(|object| object.path).collect();
             left.retain(|path| !KEPT.iter().any(|name| path.contains(name)));

@@ -81,6 +81,25 @@ impl Operator<'_> {
         self.check_all_clear().await
     }
 
+    /// The archive loses a pack that the recommended schedule has verified. Its next verification must report that.
+    pub(crate) async fn lose_verified_pack(&self) -> Result<()> {
+        let repository = self.any_repository();
+        let packs = || {
+            let archive = bucket::named(repository).list(&(folder_of(repository) + "archive"));
+            Vec::from_iter(archive.into_iter().map(|object| object.path).filter(|path| path.contains("/packs/")))
+        };
+        let earlier = packs();
+        self.database_with_rows().await?;
+        self.run_schedules().await?;
+        let Some(path) = self.random.any(packs().into_iter().filter(|path| !earlier.contains(path))) else {
+            return Ok(());
+        };
+        self.world.damage(repository, path.trim_start_matches(&folder_of(repository)), true);
+        // Listings give the start of a job in whole seconds.
+        events::sleep(1_100).await;
+        self.run_schedules().await
+    }
+
     /// A backup has right checksums and row counts, but a wrong value. Only a drill can find that.
     pub(crate) async fn drill_wrong_rows(&self) -> Result<()> {
         let database = self.database_with_rows().await?;

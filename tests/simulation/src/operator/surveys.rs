@@ -4,7 +4,7 @@
 use super::{Operator, now, time_text};
 use crate::checks::Check;
 use crate::os::bucket;
-use crate::planted::READS_WHOLE_HISTORY;
+use crate::planted::{COMPARES_SURVEYS, READS_WHOLE_HISTORY};
 use crate::world::REPOSITORIES;
 use anyhow::{Result, ensure};
 use std::pin::pin;
@@ -47,6 +47,7 @@ impl Operator<'_> {
         let (mut change, mut answers, sent_ms) = (pin!(bucket::after_changes(1)), Vec::new(), now());
         let is_watched = futures::poll!(&mut change).is_pending();
         for is_whole in [false, true] {
+            COMPARES_SURVEYS.store(!is_whole, Ordering::Relaxed);
             READS_WHOLE_HISTORY.store(is_whole, Ordering::Relaxed);
             answers.push(self.sql.rows(statement).await.map_err(|failed| failed.message));
         }

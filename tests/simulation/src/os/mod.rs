@@ -51,8 +51,7 @@ impl Simulator for Os {
     }
 
     fn is_planted(&self, fault: &str) -> bool {
-        crate::planted::active().is_some_and(|plant| plant.to_string() == fault)
-            || fault == "full-survey" && crate::planted::READS_WHOLE_HISTORY.load(Ordering::Relaxed)
+        crate::planted::is_planted(fault)
     }
 }
 

@@ -8,7 +8,7 @@ pub(crate) mod store;
 use clap::ValueEnum;
 use std::fmt;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Plant {
@@ -70,7 +70,7 @@ pub(crate) enum Plant {
     RetentionIgnoresRename,
     /// Retention lets an unverified snapshot replace the last verified one.
     UnverifiedReplacesVerified,
-    /// A restore by time takes every segment to be intact and without changes.
+    /// EXPLAIN RESTORE takes every segment to be intact and without changes, unless it reads the whole history.
     SurveyReadsNothing,
     /// A scheduled verification takes every listed object for one that it has checked.
     BaselineHasEverything,
@@ -79,11 +79,21 @@ pub(crate) enum Plant {
 /// Makes restores by time read all snapshots and segments. That is no fault, but it uses the same hook.
 pub(crate) static READS_WHOLE_HISTORY: AtomicBool = AtomicBool::new(false);
 
+/// Whether two surveys are being compared. Otherwise `archive` would find [`Plant::SurveyReadsNothing`] before `surveys`.
+pub(crate) static COMPARES_SURVEYS: AtomicBool = AtomicBool::new(false);
+
 static ACTIVE: OnceLock<Plant> = OnceLock::new();
 
 /// The fault of this run, if it has one.
 pub(crate) fn active() -> Option<Plant> {
     ACTIVE.get().copied()
+}
+
+/// Answers the product's hook.
+pub(crate) fn is_planted(fault: &str) -> bool {
+    let applies = |plant: &Plant| *plant != Plant::SurveyReadsNothing || COMPARES_SURVEYS.load(Ordering::Relaxed);
+    active().filter(applies).is_some_and(|plant| plant.to_string() == fault)
+        || fault == "full-survey" && READS_WHOLE_HISTORY.load(Ordering::Relaxed)
 }
 
 impl Plant {

@@ -66,7 +66,10 @@ impl Scenario<'_> {
             Ending::Year => self.check_a_year_later().await,
             Ending::Weeks => self.pass_weeks(false).await,
             Ending::ManyRuns => self.pass_weeks(first.is_recommended).await,
-            Ending::Damage => first.repair_damage().await,
+            Ending::Damage => {
+                first.repair_damage().await?;
+                if first.is_recommended { first.lose_verified_pack().await } else { Ok(()) }
+            }
             Ending::WrongRows => first.drill_wrong_rows().await,
             Ending::Overdue => self.miss_backups().await,
             Ending::Disaster => second.recover_cluster(first).await,
