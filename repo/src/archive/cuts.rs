@@ -118,7 +118,7 @@ impl Repository {
     /// Writes a marker that describes the segment. Idempotent. Does nothing if the segment has expired.
     pub(super) async fn describe_at(&self, id: PackPrefix, path: String) -> Result<()> {
         let Some(found) = self.read_head(id, Source::Known).await? else { return self.check_there().await };
-        self.put_small(&path, to_json(&Described { segment: found.head.expanded(), previous: found.previous })?)
+        self.put_small(&path, to_json(&Described { segment: found.head.expanded(), previous: found.previous() })?)
             .await?;
         // A prune marks the segment as expired and then deletes its markers, so one of the two deletes this marker.
         if self.is_gone(id, Vec::new()).await? { self.delete(path, false).await } else { Ok(()) }

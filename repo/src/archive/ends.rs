@@ -34,7 +34,7 @@ impl Repository {
         for series in segments.by_schedule() {
             for (at, is_kept) in Segment::are_within_retention(&series).into_iter().enumerate().skip(1) {
                 let (before, after) = (series[at - 1], series[at]);
-                let Some(link) = after.previous.filter(|link| is_kept && !ids.contains(&link.segment)) else {
+                let Some(link) = after.previous().filter(|link| is_kept && !ids.contains(&link.segment)) else {
                     continue;
                 };
                 found.push(Hole { id: link.segment, before: &before.head, after: &after.head });

@@ -57,7 +57,10 @@ impl Repository {
             };
             // An older broker lists only whole folders.
             if let Ok(parts) = unless_transient(concurrently((0..16).collect(), list).await)? {
-                return Ok(parts.into_iter().flatten().collect());
+                // Unlike `collect`, this needs no second copy of all entries.
+                let mut all = ArchiveListing::new();
+                parts.into_iter().for_each(|mut part| all.append(&mut part));
+                return Ok(all);
             }
         }
         let folders = match is_cheaper {

@@ -34,8 +34,8 @@ pub(crate) type StoredRecord = (Record, Link, Bytes);
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
     pub(crate) head: Arc<CompactHead>,
-    /// The last record of the segment before this one.
-    pub(crate) previous: Option<Link>,
+    /// Whether it starts a new timeline in spite of the link in its first record.
+    pub(crate) is_unlinked: bool,
     /// The highest record that a later segment, an end marker or this cluster knows of.
     pub(crate) known_last: u64,
     /// Whether a later segment continues it.
@@ -45,6 +45,11 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
+    /// The last record of the segment before this one.
+    pub(crate) fn previous(&self) -> Option<Link> {
+        self.head.stored_link.filter(|_| !self.is_unlinked)
+    }
+
     /// For the segments of one database and schedule, the time from the start of each to that of the newest.
     pub(crate) fn ages(series: &[&Segment]) -> Vec<u64> {
         super::ages::ages(&Vec::from_iter(series.iter().map(|segment| segment.head.start_ms)))
@@ -66,7 +71,7 @@ impl Segment {
     }
 
     fn of(head: Arc<CompactHead>) -> Segment {
-        Segment { previous: head.stored_link, head, known_last: 0, is_closed: false, marked_end: None }
+        Segment { head, is_unlinked: false, known_last: 0, is_closed: false, marked_end: None }
     }
 }
 
@@ -91,7 +96,7 @@ impl Segments {
 
     /// The number of the last record of each segment that another one continues. The earlier segment may be gone.
     pub(crate) fn ends(&self) -> BTreeMap<PackPrefix, u64> {
-        self.readable.iter().filter_map(|segment| segment.previous).map(|link| (link.segment, link.number)).collect()
+        self.readable.iter().filter_map(Segment::previous).map(|link| (link.segment, link.number)).collect()
     }
 
     /// The segments of the same database and schedule as `head`.
@@ -123,7 +128,7 @@ impl Segments {
     pub(crate) fn reachable(&self, is_root: impl Fn(&Segment) -> bool) -> BTreeSet<PackPrefix> {
         let mut found = BTreeSet::new();
         for segment in &self.readable {
-            if is_root(segment) || segment.previous.is_some_and(|link| found.contains(&link.segment)) {
+            if is_root(segment) || segment.previous().is_some_and(|link| found.contains(&link.segment)) {
                 found.insert(segment.head.id);
             }
         }
@@ -182,7 +187,7 @@ impl Repository {
         self.add_lost(&mut found, &markers).await?;
         self.unlink_cut(&mut found, &markers).await?;
         for (id, last) in
-            Vec::from_iter(found.values().filter_map(|one| one.previous).map(|link| (link.segment, link.number)))
+            Vec::from_iter(found.values().filter_map(Segment::previous).map(|link| (link.segment, link.number)))
         {
             if let Some(earlier) = found.get_mut(&id) {
                 (earlier.known_last, earlier.is_closed) = (earlier.known_last.max(last), true);
@@ -266,7 +271,7 @@ impl Repository {
                     // An older one still leads from its snapshot to a segment whose own snapshot has expired.
                     Some(next) => {
                         segments.contains_key(&next.head.id)
-                            && next.previous.is_some_and(|link| link.segment == id)
+                            && next.previous().is_some_and(|link| link.segment == id)
                             && !self.has_info(&next.head.snapshot).await?
                     }
                 };
@@ -281,13 +286,13 @@ impl Repository {
         let is_doubtful =
             |link: &Link| markers.cuts.contains(&link.segment) && markers.end_of(link.segment) < Some(link.number);
         let doubtful =
-            segments.values().filter_map(|next| Some((next.head.id, next.previous.filter(is_doubtful)?))).collect();
+            segments.values().filter_map(|next| Some((next.head.id, next.previous().filter(is_doubtful)?))).collect();
         let look = |(next, link): (PackPrefix, Link)| {
             async move { Ok((!self.exists(&self.layout.record(link.segment, link.number)).await?).then_some(next)) }
                 .boxed()
         };
         for next in concurrently(doubtful, look).await?.into_iter().flatten() {
-            segments.entry(next).and_modify(|next| next.previous = None);
+            segments.entry(next).and_modify(|next| next.is_unlinked = true);
         }
         Ok(())
     }

@@ -124,7 +124,7 @@ impl Archives<'_> {
                     if segment.is_closed { segment.known_last } else { self.source.last_record(&segment).await? };
                 Ok(Wanted {
                     id: segment.head.id,
-                    previous: segment.previous,
+                    previous: segment.previous(),
                     last,
                     is_closed: segment.is_closed,
                     marked_end: segment.marked_end,

@@ -44,14 +44,9 @@ pub struct SegmentEnd {
 }
 
 impl AgedSegment {
-    /// Whether a later segment continues it, so that it no longer grows.
-    pub fn is_closed(&self) -> bool {
-        self.segment.is_closed
-    }
-
-    /// Whether it is known to have a change.
-    pub fn has_changes(&self) -> bool {
-        self.segment.known_last > 0
+    /// The number of its records with changes; `None` while no later segment continues it, so that it may grow.
+    pub fn records(&self) -> Option<u64> {
+        self.segment.is_closed.then_some(self.segment.known_last)
     }
 
     /// Its description.
@@ -88,7 +83,7 @@ impl Repository {
     pub fn archives(&self) -> BoxFuture<'_, Result<Archives>> {
         Box::pin(async move {
             let (segments, mut found) = (self.list_segments(Source::Known).await?, Archives::default());
-            let mut by_label = Vec::new();
+            let mut by_label = Vec::with_capacity(segments.readable.len());
             for series in segments.by_schedule() {
                 by_label.extend((0..series.len()).map(|at| (found.all.len(), at)));
                 let links = bases::predecessors(series.iter().copied()).into_iter().zip(Segment::ages(&series));
@@ -136,29 +131,25 @@ impl Repository {
     pub fn segment_items<'a>(&'a self, one: &'a AgedSegment) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
             match self.known_segments(|known| known.items.get(&one.head().id).copied()).flatten() {
-                _ if one.is_closed() && !one.has_changes() => Ok(0),
+                _ if one.records() == Some(0) => Ok(0),
                 Some(items) => Ok(items),
                 None => Ok(self.survey_aged(one).await?.map_or(0, |found| found.load.items)),
             }
         })
     }
 
-    /// Whether the records of a closed segment that [`Repository::segment_end`] leaves out can be read too.
-    pub fn has_all_records<'a>(&'a self, one: &'a AgedSegment) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move {
-            let records = self.read_records(vec![(one.head().id, one.segment.known_last)]);
-            Ok(one.segment.known_last < 2
-                || unless_transient(records.try_for_each(|_| std::future::ready(Ok(()))).await)?.is_ok())
-        })
+    /// Whether the records of a closed segment that [`Repository::survey_aged`] leaves out can be read too.
+    async fn has_all_records(&self, one: &AgedSegment) -> Result<bool> {
+        let records = self.read_records(vec![(one.head().id, one.segment.known_last)]);
+        Ok(one.segment.known_last < 2
+            || unless_transient(records.try_for_each(|_| std::future::ready(Ok(()))).await)?.is_ok())
     }
 
     async fn survey_aged(&self, one: &AgedSegment) -> Result<Option<Surveyed>> {
         let unread =
             Surveyed::unread(one.segment.clone(), self.open_segments.contains_key(&one.head().id), Base::Doubtful);
         let surveyed = self.survey_segment(unread).await?;
-        if let Some(found) =
-            surveyed.as_ref().filter(|found| one.is_closed() && one.has_changes() && found.unreadable.is_none())
-        {
+        if let Some(found) = surveyed.as_ref().filter(|found| one.records() > Some(0) && found.unreadable.is_none()) {
             self.known_segments(|known| known.items.insert(one.head().id, found.load.items));
         }
         Ok(surveyed)

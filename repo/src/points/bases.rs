@@ -33,7 +33,7 @@ impl Base {
 pub(super) fn predecessors<'a>(segments: impl IntoIterator<Item = &'a Segment>) -> Vec<Option<usize>> {
     let mut seen: BTreeMap<PackPrefix, usize> = BTreeMap::new();
     let find = |(at, segment): (usize, &Segment)| {
-        let found = segment.previous.and_then(|link| seen.get(&link.segment).copied());
+        let found = segment.previous().and_then(|link| seen.get(&link.segment).copied());
         seen.insert(segment.head.id, at);
         found
     };

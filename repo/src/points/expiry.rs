@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 /// The segments to delete, oldest first.
 pub(super) fn expired(segments: &Segments, base: impl Fn(&Segment) -> Base) -> Vec<PackPrefix> {
     let state = |segment: &&Segment| match base(segment) {
-        Base::Absent if segment.previous.is_some_and(|link| segments.unreadable.contains(&link.segment)) => {
+        Base::Absent if segment.previous().is_some_and(|link| segments.unreadable.contains(&link.segment)) => {
             Base::Doubtful
         }
         state => state,

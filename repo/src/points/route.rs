@@ -18,7 +18,7 @@ fn ways(segments: &[Surveyed]) -> Vec<Option<usize>> {
 }
 
 fn continues(before: &Surveyed, one: &Surveyed) -> bool {
-    one.segment.previous.is_some_and(|link| link.segment == before.segment.head.id)
+    one.segment.previous().is_some_and(|link| link.segment == before.segment.head.id)
 }
 
 /// The positions of the segments that decide the best point for `at_ms`, if the history is regular.

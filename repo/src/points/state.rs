@@ -171,7 +171,7 @@ pub(super) fn route(database: &DatabasePoints, leg: Leg) -> Result<(SnapshotId, 
             chain.reverse();
             return Ok((one.segment.head.snapshot.clone(), chain));
         }
-        let Some(link) = one.segment.previous else { break };
+        let Some(link) = one.segment.previous() else { break };
         (wanted, limit) = (link.segment, link.number);
     }
     Err(Error::bug("a range does not lead to its snapshot"))

@@ -21,6 +21,7 @@ use coffer_stdx::simulation::is_planted;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Databases that are surveyed at once, each with up to 32 requests.
 const DATABASES_AT_ONCE: usize = 8;
@@ -105,17 +106,18 @@ impl Repository {
                 let step = |mut one: Segment| {
                     async move {
                         if !intact.contains(&one.head.snapshot) {
-                            one.previous =
-                                self.read_head(one.head.id, Source::Known).await?.and_then(|found| found.previous);
+                            let link =
+                                self.read_head(one.head.id, Source::Known).await?.and_then(|found| found.previous());
+                            (Arc::make_mut(&mut one.head).stored_link, one.is_unlinked) = (link, false);
                         }
-                        let Some(link) = one.previous else { return Ok((one, None)) };
+                        let Some(link) = one.previous() else { return Ok((one, None)) };
                         let before = self.read_head(link.segment, Source::Known).await?;
                         Ok((
                             one,
                             before.map(|found| Segment {
                                 known_last: link.number,
                                 is_closed: true,
-                                previous: None,
+                                is_unlinked: true,
                                 ..found
                             }),
                         ))

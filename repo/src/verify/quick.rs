@@ -6,7 +6,7 @@ use super::report::{Finding, MAX_FINDINGS};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::archive::segment::Segments;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId, checksum_in};
-use crate::format::pack::BlobEntry;
+use crate::format::pack::{BlobEntry, FOOTER_BYTES};
 use crate::points::Archives;
 use crate::read::health::Health;
 use crate::repository::Repository;
@@ -88,9 +88,17 @@ impl QuickChecks {
         })
     }
 
-    /// Whether the info, the meta and the manifests of a snapshot that `infos` lists can be read from the storage.
-    pub fn has_metadata<'a>(&'a self, id: &'a SnapshotId, infos: &'a Infos) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move { Ok(unless_transient(self.last_blobs(id, infos).await)?.is_ok()) })
+    /// Whether the info, the meta and the manifests of a snapshot that `infos` lists can be read from the storage, and its
+    /// packs are long enough. May also be false because the shared listing of packs is outdated.
+    pub fn has_files<'a>(&'a self, id: &'a SnapshotId, infos: &'a Infos) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let Ok(packs) = unless_transient(self.last_blobs(id, infos).await)? else { return Ok(false) };
+            let stored = self.stored(packs.keys().map(PackId::prefix).collect()).await?;
+            Ok(packs.iter().all(|(pack, blob)| {
+                let end = blob.offset.saturating_add(blob.length).saturating_add(FOOTER_BYTES);
+                stored.get(pack).is_some_and(|stat| stat.bytes > end)
+            }))
+        })
     }
 
     /// Reads a snapshot's metadata, and returns the last blob that it needs of each pack.

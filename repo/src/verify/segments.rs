@@ -10,9 +10,11 @@ use crate::archive::segment::{Segment, Segments, unless_outage};
 use crate::format::fingerprint::Fingerprint;
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::pack::{BlobEntry, FOOTER_BYTES};
+use crate::points::AgedSegment;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL_SMALL, Packs};
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,7 +89,7 @@ impl Repository {
         let damaged = listing.iter().filter(|(_, one)| one.may_have_damage).map(|(id, _)| *id);
         found.with_damage = baseline.is_some().then(|| damaged.collect());
         let suspects = self.suspect_segments();
-        wanted.retain(|one| reachable.contains(&one.head.id));
+        wanted.retain(move |one| reachable.contains(&one.head.id));
         found
             .doubtful
             .extend(wanted.iter().map(|one| one.head.id).filter(|id| baseline.is_some() && suspects.contains(id)));
@@ -100,11 +102,11 @@ impl Repository {
                 known.is_none()
             });
         }
-        let (short, long): (Vec<usize>, _) =
-            (0..wanted.len()).partition(|at| listed(wanted[*at]).last_of(wanted[*at]) <= 2);
-        let read = |at: usize| {
-            self.read_segment(wanted[at], listed(wanted[at])).map(move |read| read.map(|read| (at, read))).boxed()
-        };
+        let listed = Vec::from_iter(wanted.iter().map(|one| listed(one)));
+        drop(listing);
+        let (short, long): (Vec<usize>, _) = (0..wanted.len()).partition(|at| listed[*at].last_of(wanted[*at]) <= 2);
+        let read =
+            |at: usize| self.read_segment(wanted[at], listed[at]).map(move |read| read.map(|read| (at, read))).boxed();
         let reads = |some: Vec<usize>, at_once| stream::iter(some).map(read).buffered(at_once).boxed();
         let mut reads = reads(short, PARALLEL_SMALL).chain(reads(long, LONG_AT_ONCE));
         // A job that is resumed has passed the positions of some packs that have arrived since it began.
@@ -113,14 +115,14 @@ impl Repository {
             .iter()
             .filter(|one| !one.is_closed && references.window.first > references.selection.bounds().0);
         let growing = BTreeSet::from_iter(
-            open.flat_map(|one| one.previous.map(|link| link.segment).into_iter().chain([one.head.id])),
+            open.flat_map(|one| one.previous().map(|link| link.segment).into_iter().chain([one.head.id])),
         );
         while let Some((at, read)) = reads.try_next().await? {
-            let (one, fingerprint) = (wanted[at], listed(wanted[at]).fingerprint(wanted[at]));
+            let (one, fingerprint) = (wanted[at], listed[at].fingerprint(wanted[at]));
             // The first job of a schedule must not take a week's archive for new.
             let is_new =
                 baseline.as_ref().zip(fingerprint).is_some_and(|(known, found)| !known.is_empty() && !known.has(found));
-            let is_checked = read.confirms(&listed(one)) && !(is_new && growing.contains(&one.head.id));
+            let is_checked = read.confirms(&listed[at]) && !(is_new && growing.contains(&one.head.id));
             baseline.iter_mut().for_each(|baseline| baseline.next.extend(fingerprint.filter(|_| is_checked)));
             found.doubtful.extend(read.is_doubtful.then_some(one.head.id));
             found.suspects.extend(read.suspects());
@@ -145,6 +147,19 @@ impl Repository {
         let ReadSegment { contents, stored, is_doubtful } = self.read_segment(segment, listed).await?;
         let packs = contents.packs.into_iter().map(|(id, (_, blobs))| (id, blobs)).collect();
         Ok(!is_doubtful && self.have_footers(packs, &stored).await?)
+    }
+
+    /// Reads all records of a closed segment, and lists their packs. Fails with the first object that is damaged, missing or
+    /// too short. The next verification then examines the segment.
+    pub fn check_segment<'a>(&'a self, one: &'a AgedSegment) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let read = self.read_segment(&one.segment, SegmentListing::default()).await?;
+            let lost =
+                read.suspects().next().map(|pack| format!("'{}' is missing or truncated", self.layout.pack(&pack)));
+            let Some(problem) = lost.or(read.contents.unreadable.map(|(_, why)| why)) else { return Ok(()) };
+            self.known_segments(|known| known.suspects.insert(one.head().id));
+            Err(Error::corrupt(format!("{problem}; run VERIFY REPOSITORY")))
+        })
     }
 
     /// Whether each pack is among the `stored` ones, and ends with a footer behind these blobs.

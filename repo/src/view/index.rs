@@ -93,7 +93,7 @@ impl Repository {
         // The cache has only the heads from a first record, and the links as they are stored.
         let mut segments = Vec::from_iter(segments.into_iter().filter_map(|id| self.cached_head(id, Source::Index)));
         while !snapshots.is_empty() || !segments.is_empty() {
-            let indexed = |one: Segment| IndexedSegment { segment: one.head.expanded(), previous: one.previous };
+            let indexed = |one: Segment| IndexedSegment { segment: one.head.expanded(), previous: one.previous() };
             let batch = Batch {
                 format: INDEX_VERSION,
                 snapshots: take_some(&mut snapshots),

@@ -217,3 +217,36 @@ async fn a_snapshot_with_rotten_metadata_replaces_no_older_one() -> Outcome {
     assert!(db.labels_in("d").await?.contains(&first));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_stays_if_anything_between_its_base_and_it_has_been_damaged_since_the_last_expiry() -> Outcome {
+    let mut unnoticed = Vec::new();
+    for (folder, name) in [("archive", "/records/0000000001"), ("archive", "/packs/"), ("packs", "/packs/")] {
+        let site = Site::small().await?;
+        let mut db = site.database("d").await?;
+        let first = start(&mut db, PROMISE).await?;
+        db.load("t", 1).await?;
+        settle(&db).await?;
+        let path = db.files(folder).into_iter().find(|path| path.to_string_lossy().contains(name)).unwrap();
+        // The later snapshots share no pack with the first.
+        db.run("TRUNCATE TABLE t").await?;
+        db.load("t", 3).await?;
+        run(&mut db).await?;
+        let third = run(&mut db).await?;
+        assert_eq!(db.labels_in("d").await?.len(), 2);
+        if name == "/packs/" { std::fs::remove_file(&path)? } else { rot(&path)? }
+        let mut moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+        let fourth = run(&mut db).await?;
+        moments.push(db.moment().await?);
+        run(&mut db).await?;
+        let labels = db.labels_in("d").await?;
+        if !labels.contains(&third) {
+            unnoticed.push(path);
+            continue;
+        }
+        assert!(labels.contains(&first) && !labels.contains(&fourth), "{path:?}: {labels:?}");
+        db.check_moments(&site, &moments).await?;
+    }
+    ensure!(unnoticed.is_empty(), "{unnoticed:?}");
+    Ok(())
+}

@@ -2,6 +2,7 @@
 //!
 //! A database whose listing alone expires nothing costs no further request.
 
+use super::chains::{self, Chain, Start};
 use super::plan::{self, Bases, Decision, Plan, Protected, Reason, Rules};
 use super::promise::Promise;
 use super::series::{self, Candidate, Integrity};
@@ -16,7 +17,7 @@ use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
-use coffer_repo::points::Archives;
+use coffer_repo::points::{AgedSegment, Archives};
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
 use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, Tally};
@@ -24,7 +25,7 @@ use coffer_stdx::error::Context as _;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::{FutureExt, StreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -47,10 +48,17 @@ pub(crate) struct Evidence<'a> {
     archives: OnceCell<Result<Archives>>,
     doubtful: OnceCell<Result<BTreeSet<PackPrefix>>>,
     checks: OnceCell<Result<QuickChecks>>,
-    /// See [`Bases::replacing`].
-    replacing: Mutex<BTreeMap<SnapshotId, SnapshotId>>,
+    /// See [`Bases::replaced`].
+    replaced: Mutex<BTreeSet<SnapshotId>>,
     /// The first object that could not be read, and for which the plans keep an older snapshot.
     pub(super) refusal: OnceLock<Error>,
+}
+
+/// The positions in one archive that a pass has found intact.
+#[derive(Default)]
+struct Checked {
+    bases: BTreeSet<usize>,
+    segments: BTreeSet<usize>,
 }
 
 fn time_for(labels: usize) -> Duration {
@@ -73,7 +81,7 @@ impl<'a> Evidence<'a> {
             archives: OnceCell::new(),
             doubtful: OnceCell::new(),
             checks: OnceCell::new(),
-            replacing: Mutex::default(),
+            replaced: Mutex::default(),
             refusal: OnceLock::new(),
         })
     }
@@ -163,9 +171,9 @@ impl<'a> Evidence<'a> {
         self.doubtful.get_or_init(listing).await.as_ref().map(Some).map_err(Clone::clone)
     }
 
-    /// Whether a snapshot's info, meta and manifests are readable. If not, the damage is noted.
-    async fn has_metadata(&self, id: &SnapshotId) -> Result<bool> {
-        Ok(within_more(REPOSITORY, CHECK_TIMEOUT, self.checks().await?.has_metadata(id, &self.infos)).await?
+    /// Whether a snapshot's info, meta and manifests are readable, and its packs are there. If not, the damage is noted.
+    async fn has_files(&self, id: &SnapshotId) -> Result<bool> {
+        Ok(within_more(REPOSITORY, CHECK_TIMEOUT, self.checks().await?.has_files(id, &self.infos)).await?
             || self.is_usable(id).boxed().await?)
     }
 
@@ -180,33 +188,76 @@ impl<'a> Evidence<'a> {
             .await
     }
 
-    /// Keeps each expiring snapshot whose promised changes cannot be restored without it, because the metadata of its base
-    /// or a record just before it is unreadable. Verification reads those only once in its period.
+    /// Keeps each expiring snapshot unless everything that restores its promised changes without it has just been read.
     async fn check_replacements(&self, plan: &mut Plan) -> Result<()> {
-        let base_of = |id: &SnapshotId| self.replacing.lock().unwrap_or_else(PoisonError::into_inner).remove_entry(id);
-        let replaced = BTreeMap::from_iter(plan.expiring().filter_map(|one| base_of(&one.id)));
-        if replaced.is_empty() {
-            return Ok(());
-        }
-        let staying = plan.decisions.iter().filter(|(one, decision)| one.is_intact() && *decision != Decision::Expire);
-        let (present, mut readable) = (BTreeSet::from_iter(staying.map(|(one, _)| one.id.clone())), BTreeSet::new());
-        for archive in self.archives().await?.of(replaced.keys()) {
-            for (at, one) in archive.iter().enumerate() {
-                let Some((base, before)) = replaced.get(&one.head().snapshot).zip(one.previous.map(|at| &archive[at]))
-                else {
-                    continue;
-                };
-                // Without any change up to the next snapshot, that one has the same rows.
-                let dependent = archive[at + 1..].iter().take_while(|later| !present.contains(&later.head().snapshot));
-                let is_idle = dependent.chain([one]).all(|segment| segment.is_closed() && !segment.has_changes());
-                let has_base =
-                    is_idle || readable.contains(base) || self.has_metadata(base).await? && readable.insert(base);
-                if !has_base || !within_more(REPOSITORY, CHECK_TIMEOUT, self.open.has_all_records(before)).await? {
-                    plan.keep_if(&Reason::StartsArchive, |candidate| candidate.id == one.head().snapshot);
+        let if_replaced = |id: &SnapshotId| self.replaced.lock().unwrap_or_else(PoisonError::into_inner).take(id);
+        let replaced = BTreeSet::from_iter(plan.expiring().filter_map(|one| if_replaced(&one.id)));
+        let newest = plan.decisions.iter().map(|(one, _)| (one.time_ms, one.id.clone())).max();
+        let Some((newest_ms, newest)) = newest.filter(|_| !replaced.is_empty()) else { return Ok(()) };
+        let intact = || plan.decisions.iter().filter(|(one, _)| one.is_intact());
+        let staying = intact().filter(|(_, decision)| *decision != Decision::Expire).map(|(one, _)| one.id.clone());
+        let (staying, intact) =
+            (BTreeSet::from_iter(staying), BTreeSet::from_iter(intact().map(|(one, _)| one.id.clone())));
+        let describe = |one: &AgedSegment| chains::Segment {
+            start: match &one.head().snapshot {
+                id if staying.contains(id) => Start::Stays,
+                id if replaced.contains(id) => Start::Replaced,
+                _ => Start::Unusable,
+            },
+            previous: one.previous,
+            records: one.records(),
+        };
+        for archive in self.archives().await?.of(&replaced) {
+            let (mut all, mut checked) = (Vec::from_iter(archive.iter().map(describe)), Checked::default());
+            let previous_run = archive
+                .iter()
+                .map(AgedSegment::head)
+                .rfind(|head| head.start_ms < newest_ms && head.snapshot != newest);
+            let waits = chains::may_wait(&all)
+                && previous_run.is_some_and(|head| !chains::is_batch_due(head.database_id, head.start_ms, newest_ms));
+            for at in Vec::from_iter((0..all.len()).filter(|at| all[*at].start == Start::Replaced)) {
+                let id = &archive[at].head().snapshot;
+                if waits {
+                    plan.keep_if(&Reason::AwaitsBatch, |one| one.id == *id);
+                } else if !self.is_chain_intact(archive, chains::chain(&all, at), &mut checked).boxed().await? {
+                    plan.keep_if(&Reason::StartsArchive, |one| one.id == *id);
+                    all[at].start = if intact.contains(id) { Start::Stays } else { Start::Unusable };
                 }
             }
         }
         Ok(())
+    }
+
+    async fn is_chain_intact(
+        &self,
+        archive: &[AgedSegment],
+        chain: Option<Chain>,
+        checked: &mut Checked,
+    ) -> Result<bool> {
+        let Some(Chain { base, mut segments }) = chain else { return Ok(false) };
+        if let Some(base) = base.filter(|base| !checked.bases.contains(base)) {
+            if !self.has_files(&archive[base].head().snapshot).await? {
+                return Ok(false);
+            }
+            checked.bases.insert(base);
+        }
+        segments.retain(|at| !checked.segments.contains(at));
+        for at in segments {
+            let reading = self.open.check_segment(&archive[at]);
+            match within_more(REPOSITORY, CHECK_TIMEOUT, reading).await {
+                Ok(()) => checked.segments.insert(at),
+                Err(error) if error.kind().is_transient() => return Err(error),
+                Err(error) => {
+                    let doing = format!(
+                        "read the archived changes of database '{}', so a later snapshot was kept",
+                        archive[at].head().database
+                    );
+                    self.refusal.get_or_init(|| error.while_doing(&doing));
+                    return Ok(false);
+                }
+            };
+        }
+        Ok(true)
     }
 
     /// False if the snapshot is damaged, or the storage refuses to deliver a part of it.
@@ -305,14 +356,14 @@ impl<'a> Evidence<'a> {
             for id in bases.new.iter().chain(&changed) {
                 let is_sound = match bases.new.contains(id) {
                     true => !checked.insert(id.clone()) || self.is_usable(id).boxed().await?,
-                    false => checked.contains(id) || self.has_metadata(id).boxed().await?,
+                    false => checked.contains(id) || self.has_files(id).boxed().await?,
                 };
                 if !is_sound {
                     series.iter_mut().filter(|one| one.id == *id).for_each(|one| one.integrity = Integrity::Damaged);
                     continue 'plan;
                 }
             }
-            self.replacing.lock().unwrap_or_else(PoisonError::into_inner).extend(bases.replacing);
+            self.replaced.lock().unwrap_or_else(PoisonError::into_inner).extend(bases.replaced);
             return Ok(plan);
         }
     }

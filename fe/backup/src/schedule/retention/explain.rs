@@ -123,6 +123,9 @@ fn describe(reason: &Reason, role: Role) -> String {
         Reason::LastVerified => "verify_every: it is the last snapshot whose data were all verified",
         Reason::AwaitsSegment => "continuous_retention: the changes after it have not arrived yet",
         Reason::StartsArchive => "continuous_retention: changes of that period are restored from it",
+        Reason::AwaitsBatch => {
+            "continuous_retention: it expires within 8 runs, once the changes before it have been read"
+        }
         Reason::OriginalHeld => "its original is on hold",
         Reason::Attached => "it is attached as a database",
         Reason::Locked => "it is under Object Lock",

@@ -1,8 +1,9 @@
 //! Retention: which snapshots of a schedule expire. **`plan` says why a snapshot is kept.**
 //!
-//! Modules, bottom to top: `series` sorts a listing by database, `plan` decides, `promise` and `evidence` read what the
-//! decisions rely on, `pass` carries them out, and `explain` shows them.
+//! Modules, bottom to top: `series` sorts a listing by database, `plan` and `chains` decide, `promise` and `evidence` read
+//! what the decisions rely on, `pass` carries them out, and `explain` shows them.
 
+mod chains;
 pub(super) mod evidence;
 pub(super) mod explain;
 pub(super) mod pass;

@@ -67,6 +67,8 @@ pub(crate) enum Reason {
     Locked,
     /// It is attached as a database. A pass after the attachment has ended expires it.
     Attached,
+    /// It expires with the next batch, because the changes that lead to it are many; see [`super::chains`].
+    AwaitsBatch,
 }
 
 /// What a plan depends on, apart from the snapshots.
@@ -110,8 +112,8 @@ pub(crate) struct Bases {
     pub(crate) relied_on: BTreeSet<SnapshotId>,
     /// Those that take over from an older base, which expires.
     pub(crate) new: BTreeSet<SnapshotId>,
-    /// For each expiring snapshot with promised changes after it, the base that takes its place.
-    pub(crate) replacing: BTreeMap<SnapshotId, SnapshotId>,
+    /// The expiring snapshots with promised changes after them, whose place a base takes.
+    pub(crate) replaced: BTreeSet<SnapshotId>,
 }
 
 /// The snapshots that something other than the schedule protects.
@@ -214,7 +216,7 @@ impl Plan {
             };
             bases.insert(at, base);
             if base != at && decision(at) == Some(&Decision::Expire) {
-                found.replacing.insert(runs[at].snapshot.clone(), runs[base].snapshot.clone());
+                found.replaced.insert(runs[at].snapshot.clone());
             }
             if inherited.is_none() || decision(at) == Some(&Decision::Expire) {
                 found.relied_on.insert(runs[base].snapshot.clone());
