@@ -42,7 +42,7 @@ HEADLINES = {
         "Commits lost with the whole cluster, with an archive interval of 10 s",
         {"from the last restored commit to the loss": "{}"},
     ),
-    "fleet-databases": Headline(
+    "fleet-site-b": Headline(
         "Recovery of 1,000 tiny databases with 30 days of history, on simulated S3 with 30 ms per request",
         {"restore-all from safe, time": "{}"},
     ),

@@ -112,7 +112,7 @@ class Pages(unittest.TestCase):
 
     def test_headlines_have_enough_rounds(self) -> None:
         # undo-loss repeats its loss 20 times instead, and the aged fleet recovers once from each repository.
-        for section in (section for section in ALL if section.name in HEADLINES.keys() - {"undo-loss", "fleet-databases"}):
+        for section in (section for section in ALL if section.name in HEADLINES.keys() - {"undo-loss", "fleet-site-b"}):
             [rounds] = re.findall(r"--rounds (\d+)", section.command)
             self.assertGreaterEqual(int(rounds), 5 if section.name in ("hdfs", "s3-latency") else 3, section.name)
 
@@ -162,7 +162,6 @@ class Bill(unittest.TestCase):
             "steady": bill.Work(Counter({"PUT record": 600}), loaded_s=600, commits=60),
             "run": bill.Work(Counter({"PUT record": 100, "LIST /": 7}), Counter(listed=2000), loaded_s=100),
             "expiry": bill.Work(Counter({"PUT record": 200, "LIST /": 12}), Counter(listed=2000), loaded_s=200),
-            "health": bill.Work(Counter({"LIST /": 1})),
             "drills": bill.Work(Counter({"GET pack": 40, "DELETE lease": 4}), drills=4),
         }
         total = sum(bill.month(work, 1, 360).values(), bill.Requests())

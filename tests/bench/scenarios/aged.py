@@ -68,6 +68,7 @@ class Measurement:
         on_source = {
             "first-run": lambda: self.scheduled_run("first-run"),
             "expiry": self.expiry,
+            "preparation": lambda: self.schedule.prepare_run(self.args.seconds * ("steady" in phases)),
             "steady": self.steady,
             "run": lambda: self.scheduled_run("run"),
             "health": self.health,
@@ -120,7 +121,7 @@ class Measurement:
         report.figure(f"{name}, commits", f"{len(lags):,} in {work.loaded_s:.0f} s, median lag {statistics.median(lags):.1f} s")
         report.at_most(f"{name}, worst lag", max(lags), MAX_LAG_S, " s")
         if load.verdicts:
-            report.figure(f"{name}, verdicts", listed(load.verdicts))
+            report.figure(f"{name}, monitoring", listed(load.verdicts))
 
     def judge_time(self, name: str, what: str, seconds: float, limit: int | None) -> None:
         scaled = seconds + self.work[name].thinned_s(self.storage.delay_s)
@@ -133,14 +134,15 @@ class Measurement:
     def folders(self, kind: str) -> dict[str, set[str]]:
         return {name: self.storage.bucket.folders(root + kind) - {"cuts"} for name, root in ROOTS.items()}
 
-    def require_expired(self, repository: str, age: int) -> None:
-        left = self.folders("__ss_")[repository] & {database.label(age) for database in self.databases}
+    def require_expired(self, repository: str, age: int, skipped: int = 0) -> None:
+        left = self.folders("__ss_")[repository] & {database.label(age) for database in self.databases[skipped:]}
         require(not left, f"{len(left)} snapshots have not expired in {repository}, such as {sorted(left)[:3]}")
 
     def scheduled_run(self, name: str, changes: dict[str, str] | None = None) -> None:
         before = self.folders("__ss_")
         with self.loaded_phase(name):
             result = self.schedule.run(changes)
+            self.work[name].omitted["read"] += len(ROOTS) * self.shape.written * RECORDS_PER_HOUR * bill.CHAIN_SEGMENTS // 24
         self.judge_time(name, "time", result.seconds, None if name == "first-run" else MAX_RUN_S)
         report.figure(f"{name}, activities", ", ".join(f"{what} until {end:.0f} s" for what, end in result.activities.items()))
         report.figure(f"{name}, hourly shares verified", result.shares())
@@ -149,7 +151,15 @@ class Measurement:
             report.figure(f"{name}, snapshots in {repository}", f"{len(labels):,}, after {added:,} new and {expired:,} expired")
             require(added == self.shape.databases + 1, f"the run added {added} snapshots to {repository}")
         self.runs += 1
-        self.require_expired("safe", KEEP_LAST - self.runs)
+        # With all their records, hourly snapshots expire in batches.
+        self.require_expired("safe", KEEP_LAST - self.runs, skipped=self.shape.unthinned)
+        self.storage.server.api.unscaled = self.chains()
+
+    def chains(self) -> set[str]:
+        """The segments that lead to the next expiring snapshots. Each pass reads the thinned ones, because they are short."""
+        ages = {"safe": range(KEEP_LAST - self.runs, DAY_END_AGE + 25), "offsite": range(1, DAY_END_AGE + 1)}
+        written = self.databases[: self.shape.written]
+        return {f"{ROOTS[name]}archive/{database.prefix(age)}" for name in ROOTS for database in written for age in ages[name]}
 
     def expiry(self) -> None:
         """The history and its retention have one day too many, which this run takes away."""
@@ -174,7 +184,8 @@ class Measurement:
                 begun, found = time.monotonic(), verdicts(self.cluster)
                 report.figure(f"{name}, verdicts", f"{listed(found)} in {time.monotonic() - begun:.1f} s")
                 self.storage.settle(self.cluster)
-        self.work["health"] = min((self.work[name] for name in names), key=lambda work: work.counts.total())
+        dollars = min(self.work[name].measured().dollars() for name in names) * 60 * bill.HOURS
+        report.figure("health by statement each minute, dollars a month beside the bill", f"{dollars:,.0f}")
 
     def drills(self) -> None:
         """No drill is due in the other phases. Here all are, until enough have passed."""
@@ -259,6 +270,8 @@ def run(site: Site, args: argparse.Namespace) -> None:
     profile, phases = PROFILES[args.site], set(args.phases)
     if phases & {"expiry", "run"}:
         phases.add("first-run")
+    if "run" in phases:
+        phases.add("preparation")
     databases = args.databases or profile.databases
     written, peaks = min(databases, args.written or profile.written), {}
     for unthinned in sorted({min(written, count) for count in args.unthinned or [profile.unthinned]}):

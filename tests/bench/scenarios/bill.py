@@ -11,7 +11,10 @@ DAYS, HOUR_S = 30, 3600
 HOURS = DAYS * 24
 # The assumed number of concurrent reads of omitted objects. Their listing pages and bulk deletions count as sequential.
 CONCURRENT_READS = 16
-PHASES = ("expiry", "steady", "run", "health", "drills")
+# The most segments that retention reads per day, written database and repository; see the tests of `retention::chains`.
+# Its batches are hours apart, so each measured run is charged an hour's share of them.
+CHAIN_SEGMENTS = 64
+PHASES = ("expiry", "steady", "run", "drills")
 
 
 @dataclass(frozen=True)
@@ -64,14 +67,13 @@ class Work:
 
 
 def month(work: dict[str, Work], databases: int, hourly_commits: int) -> dict[str, Requests]:
-    expiry, steady, run, health, drills = (work[phase] for phase in PHASES)
+    expiry, steady, run, drills = (work[phase] for phase in PHASES)
     each_second = steady.measured() * (1 / steady.loaded_s)
     hourly, daily = (one.measured() - each_second * one.loaded_s for one in (run, expiry))
-    monitoring, drilled = health.measured() * (60 * HOURS), 2 * databases * DAYS / drills.drills
+    drilled = 2 * databases * DAYS / drills.drills
     thinned = (run.thinned() + steady.thinned() * (HOUR_S / steady.loaded_s)) * HOURS + (expiry.thinned() - run.thinned()) * DAYS
     return {
-        "archiving, its copy and audits": each_second * (HOUR_S * HOURS) - monitoring,
-        "health each minute": monitoring,
+        "archiving, its copy, audits and monitoring": each_second * (HOUR_S * HOURS),
         "runs with copy, retention and verification": hourly * HOURS,
         "daily expiry": (daily - hourly) * DAYS,
         "drills": drills.measured() * drilled,

@@ -24,6 +24,9 @@ def measure(storage: Meter, shape: Shape, name: str) -> dict[str, int]:
         databases = generate(storage, fleet, shape)
         cluster.restart()
         for phase in ("first run", RUN):
+            if phase == RUN:
+                schedule.prepare_run()
+                storage.settle(cluster)
             with storage.phase(cluster, f"{name}, {phase}", shape.databases) as ran:
                 fleet.tables[0].load()
                 result = schedule.run()

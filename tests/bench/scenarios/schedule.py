@@ -54,16 +54,24 @@ class Schedule:
             require(job["Status"] == "[OK]" and not job["Warnings"], f"a verification did not pass: {job}")
         return {int(job["JobId"]): job for job in jobs}
 
-    def run(self, changes: dict[str, str] | None = None) -> Run:
-        """Returns once both repositories are verified, and the schedule has been idle for --quiet seconds.
+    def hourly_share(self, ahead_s: float) -> dict[str, str]:
+        """The property with which a run that starts in so many seconds verifies at least an hour's share.
 
         A verification's share is the time since the last one divided by `verify_every`. So that period is shortened to make
         the expected time count as an hour.
         """
-        earlier, values = self.checks("FULL"), dict(changes or {})
-        if earlier:
-            elapsed_s = time.time() - created_s(earlier[max(earlier)]) + self.backups_s
-            values["verify_every"] = f"{int(elapsed_s * RUNS_PER_PASS)} SECOND"
+        earlier = self.checks("FULL")
+        elapsed_s = time.time() - created_s(earlier[max(earlier)]) + ahead_s + self.backups_s
+        return {"verify_every": f"{int(elapsed_s * RUNS_PER_PASS)} SECOND"}
+
+    def prepare_run(self, ahead_s: float = 0) -> None:
+        """Sets the share of a later run, and waits for the retention passes that any ALTER starts."""
+        self.alter(self.hourly_share(ahead_s + self.quiet_s))
+        self.cluster.wait_for("retention", lambda: self.status()["Activity"] == "IDLE")
+
+    def run(self, changes: dict[str, str] | None = None) -> Run:
+        """Returns once both repositories are verified, and the schedule has been idle for --quiet seconds."""
+        earlier, values = self.checks("FULL"), changes and changes | self.hourly_share(0)
         begun, activities, jobs = time.monotonic(), {"RUNNING": 0.0}, dict[int, Row]()
         self.cluster.sql(f"RUN BACKUP SCHEDULE {SCHEDULE}")
         if values:

@@ -5,6 +5,7 @@ Each database has one partition and one writer, so its n-th load makes version n
 """
 
 import contextlib
+import re
 import threading
 import time
 from collections import Counter
@@ -19,7 +20,8 @@ from .s3.api import Request, Response
 from .s3.server import Server
 from .table import Table
 
-HEALTH_INTERVAL_S = 60
+# Just over the minute for which the metrics reuse a reading of the repositories.
+HEALTH_INTERVAL_S = 61
 # A database and a version of its partition.
 Commit = tuple[str, int]
 
@@ -28,6 +30,12 @@ def verdicts(cluster: Cluster) -> Counter[str]:
     """The number of databases by verdict and cause."""
     rows = cluster.sql('SHOW PROC "/protection"')
     return Counter(row["Verdict"] if row["Verdict"] == "SAFE" else f"{row['Verdict']} ({row['Cause']})" for row in rows)
+
+
+def alerts(cluster: Cluster) -> Counter[str]:
+    """Scrapes the metrics, and counts the databases by the cause of their unhealthy backups."""
+    page = cluster.request("fe", "GET", "/metrics")
+    return Counter(re.findall(r'^coffer_fe_backup_health{.*?cause="(\w+)".* 1$', page, re.MULTILINE) or ["scrapes without an alert"])
 
 
 class Workload:
@@ -70,9 +78,9 @@ class Workload:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        """One commit per table and interval at an even pace, and a reading of the health each minute."""
+        """One commit per table and interval at an even pace, and a scrape of the metrics each minute."""
         with self.watching(), ThreadPoolExecutor(len(self.tables) + 1) as pool:
-            tasks = [pool.submit(self.repeat, lambda: self.verdicts.update(verdicts(self.cluster)), HEALTH_INTERVAL_S, 0.5)]
+            tasks = [pool.submit(self.repeat, lambda: self.verdicts.update(alerts(self.cluster)), HEALTH_INTERVAL_S, 0.5)]
             for number, table in enumerate(self.tables):
                 tasks.append(pool.submit(self.repeat, partial(self.load, table), INTERVAL_S, number / len(self.tables)))
             try:

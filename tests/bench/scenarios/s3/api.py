@@ -83,6 +83,8 @@ class Api:
         self.upload_ids = itertools.count(1)
         # How many omitted objects would have been "read", "listed" and "deleted" with those that represent them.
         self.omitted: Counter[str] = Counter()
+        # The folders of the segments whose omitted records do not count as read.
+        self.unscaled: set[str] = set()
 
     def answer(self, request: Request) -> Response:
         """Answers 501 to whatever is not simulated."""
@@ -142,7 +144,8 @@ class Api:
     def get(self, request: Request) -> Response:
         if not (found := self.bucket.objects.get(request.key)):
             return error(HTTPStatus.NOT_FOUND, "NoSuchKey")
-        self.omitted["read"] += found.omitted
+        if found.omitted and request.key.partition("/records/")[0] not in self.unscaled:
+            self.omitted["read"] += found.omitted
         headers = {"ETag": found.etag, "Last-Modified": email.utils.formatdate(found.modified_s, usegmt=True)}
         if not (wanted := re.fullmatch(r"bytes=(\d*)-(\d*)", request.headers.get("range", ""))):
             return Response(body=found.body, headers=headers)
