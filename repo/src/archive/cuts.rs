@@ -36,7 +36,7 @@ impl Markers {
     }
 }
 
-/// The content of an end marker or a promise marker. It is read only if the segment has no readable record.
+/// The content of an end marker or a promise marker. It is read only if the segment's first record is unreadable.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Described {
     pub(super) segment: SegmentHead,

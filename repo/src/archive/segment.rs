@@ -36,6 +36,9 @@ pub(crate) struct Segment {
     pub(crate) head: Arc<CompactHead>,
     /// Whether it starts a new timeline in spite of the link in its first record.
     pub(crate) is_unlinked: bool,
+    /// Whether its first record is unreadable, and no marker has the link. Expiry and verification then assume that it
+    /// continues the segment before it, because that record may be put back.
+    pub(crate) has_lost_link: bool,
     /// The highest record that a later segment, an end marker or this cluster knows of.
     pub(crate) known_last: u64,
     /// Whether a later segment continues it.
@@ -71,7 +74,7 @@ impl Segment {
     }
 
     fn of(head: Arc<CompactHead>) -> Segment {
-        Segment { head, is_unlinked: false, known_last: 0, is_closed: false, marked_end: None }
+        Segment { head, is_unlinked: false, has_lost_link: false, known_last: 0, is_closed: false, marked_end: None }
     }
 }
 
@@ -128,7 +131,10 @@ impl Segments {
     pub(crate) fn reachable(&self, is_root: impl Fn(&Segment) -> bool) -> BTreeSet<PackPrefix> {
         let mut found = BTreeSet::new();
         for segment in &self.readable {
-            if is_root(segment) || segment.previous().is_some_and(|link| found.contains(&link.segment)) {
+            let before =
+                || self.series_of(&segment.head).map(|one| one.head.id).take_while(|id| *id != segment.head.id).last();
+            let previous = if segment.has_lost_link { before() } else { segment.previous().map(|link| link.segment) };
+            if is_root(segment) || previous.is_some_and(|id| found.contains(&id)) {
                 found.insert(segment.head.id);
             }
         }
@@ -329,7 +335,12 @@ impl Repository {
         }
         for number in self.record_numbers(id).await?.into_iter().take(HEAD_ATTEMPTS) {
             if let Ok((other, _)) = unless_outage(self.read_record(id, number).await)? {
-                return Ok(Some(Segment::new(other.segment, None)));
+                if self.is_expired(id).await? {
+                    return Ok(Some(Segment::new(other.segment, None)));
+                }
+                let link =
+                    self.read_marker(id, self.layout.promise_marker(id)).await?.and_then(|marker| marker.previous);
+                return Ok(Some(Segment { has_lost_link: link.is_none(), ..Segment::new(other.segment, link) }));
             }
         }
         Ok(None)

@@ -64,7 +64,10 @@ pub(crate) fn confirmed_expiry(
 
 /// The indexes of the segments of one database and schedule that stay.
 fn needed(series: &[&Segment], states: &[Base]) -> BTreeSet<usize> {
-    let (links, ages) = (bases::predecessors(series.iter().copied()), Segment::ages(series));
+    let (mut links, ages) = (bases::predecessors(series.iter().copied()), Segment::ages(series));
+    for at in (1..series.len()).filter(|at| series[*at].has_lost_link && !states[*at].is_intact()) {
+        links[at] = Some(at - 1);
+    }
     let (bases, retention_ms) =
         (bases::nearest(&links, states), series.last().map_or(0, |newest| newest.head.retention_ms));
     let is_promised = series.last().is_some_and(|newest| newest.head.is_promised);

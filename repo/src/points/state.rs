@@ -127,10 +127,12 @@ impl Repository {
         if let Some((cache, point)) = self.summary_cache.as_ref().zip(replay.point).filter(|_| used.fits()) {
             cache.record_replayed(base.clone(), point.record, used.records);
         }
+        let first = database.segments.iter().map(|one| &one.segment.head).find(|head| head.id == leg.base);
+        let base_ms = first.map_or(0, |head| head.start_ms).min(range.end_ms).max(range.start_ms);
         Ok(Some(Located {
             base,
             point: replay.point,
-            at_ms: replay.point.map_or(range.start_ms, |point| point.at_ms),
+            at_ms: replay.point.map_or(base_ms, |point| point.at_ms),
             ending: range.ending.clone().filter(|_| range.end_ms <= until_ms).unwrap_or(Ending::Exact),
             meta: replay.meta(),
             database: replay.database.unwrap_or(info.database),

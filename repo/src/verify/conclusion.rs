@@ -161,7 +161,9 @@ impl Repository {
         let (listed, _) = self.names_of(labels.into_iter().collect()).await?;
         let complete = listed.iter().map(|one| &one.entry).filter(|one| one.status != SnapshotStatus::Incomplete);
         let present = BTreeSet::from_iter(complete.map(|one| (one.label.as_str(), one.timestamp.as_str())));
-        Ok(inventory.snapshots.keys().filter(|id| !present.contains(&(id.label(), id.timestamp()))).collect())
+        // A snapshot that has lost its info is not listed as complete either.
+        let undamaged = inventory.snapshots.keys().filter(|id| !inventory.metadata_damage.contains_key(id));
+        Ok(undamaged.filter(|id| !present.contains(&(id.label(), id.timestamp()))).collect())
     }
 
     /// Rechecks each pack in `suspects` against the blobs that any snapshot expects in it. Skips packs that no readable

@@ -9,7 +9,7 @@ use crate::archive::listing::SegmentListing;
 use crate::archive::segment::{Segment, Segments, unless_outage};
 use crate::format::fingerprint::Fingerprint;
 use crate::format::layout::{PackId, PackPrefix};
-use crate::format::pack::{BlobEntry, FOOTER_BYTES};
+use crate::format::pack::{BlobEntry, ENTRY_BYTES, FOOTER_BYTES};
 use crate::points::AgedSegment;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL_SMALL, Packs};
@@ -54,7 +54,10 @@ impl ReadSegment {
     fn suspects(&self) -> impl Iterator<Item = PackId> {
         self.contents.packs.iter().filter_map(|(pack, (_, blobs))| {
             let end = blobs.iter().map(|blob| blob.offset.saturating_add(blob.length)).max().unwrap_or(0);
-            self.stored.get(pack).is_none_or(|stat| stat.bytes <= end.saturating_add(FOOTER_BYTES)).then_some(*pack)
+            // The record names all blobs of its pack, so this is the exact size.
+            let entries = BTreeSet::from_iter(blobs.iter().map(|blob| blob.offset)).len() as u64;
+            let bytes = end.saturating_add(entries * ENTRY_BYTES + FOOTER_BYTES);
+            self.stored.get(pack).is_none_or(|stat| stat.bytes < bytes).then_some(*pack)
         })
     }
 
@@ -110,19 +113,20 @@ impl Repository {
         let reads = |some: Vec<usize>, at_once| stream::iter(some).map(read).buffered(at_once).boxed();
         let mut reads = reads(short, PARALLEL_SMALL).chain(reads(long, LONG_AT_ONCE));
         // A job that is resumed has passed the positions of some packs that have arrived since it began.
-        let open = segments
-            .readable
-            .iter()
-            .filter(|one| !one.is_closed && references.window.first > references.selection.bounds().0);
-        let growing = BTreeSet::from_iter(
+        let is_resumed = references.window.first > references.selection.bounds().0;
+        let open = segments.readable.iter().filter(|one| !one.is_closed);
+        let newest = BTreeSet::from_iter(
             open.flat_map(|one| one.previous().map(|link| link.segment).into_iter().chain([one.head.id])),
         );
         while let Some((at, read)) = reads.try_next().await? {
             let (one, fingerprint) = (wanted[at], listed[at].fingerprint(wanted[at]));
-            // The first job of a schedule must not take a week's archive for new.
-            let is_new =
-                baseline.as_ref().zip(fingerprint).is_some_and(|(known, found)| !known.is_empty() && !known.has(found));
-            let is_checked = read.confirms(&listed[at]) && !(is_new && growing.contains(&one.head.id));
+            // Without a baseline, only the changes since the previous run count as new, and not a week's archive.
+            let is_newest = newest.contains(&one.head.id);
+            let is_new = baseline
+                .as_ref()
+                .zip(fingerprint)
+                .is_some_and(|(known, found)| (is_newest || !known.is_empty()) && !known.has(found));
+            let is_checked = read.confirms(&listed[at]) && !(is_new && is_newest && is_resumed);
             baseline.iter_mut().for_each(|baseline| baseline.next.extend(fingerprint.filter(|_| is_checked)));
             found.doubtful.extend(read.is_doubtful.then_some(one.head.id));
             found.suspects.extend(read.suspects());

@@ -3,6 +3,7 @@
 use crate::sample;
 use coffer_repo::archive::{Change, Ending, Link, Located, Record, SegmentHead};
 use coffer_repo::body::{entries, packed_bytes};
+use coffer_repo::verify::{Depth, Request, Scope, Selection};
 use coffer_repo::{
     Checksum, FileRecord, PackBody, PackFile, PackId, Remover, Repository, RowsetRecord, SnapshotId, TabletRecord,
 };
@@ -230,4 +231,44 @@ async fn prune_keeps_a_segment_until_no_snapshot_leads_to_it() {
 async fn write_golden_files() {
     fs::create_dir(golden()).unwrap();
     check(&write(&golden()).await.0).await;
+}
+
+/// Adds segment `number` with one commit. Its snapshot has expired.
+pub(crate) async fn add_segment(repository: &Repository, mut last: Link, number: u64, is_promised: bool) -> Link {
+    let snapshot = SnapshotId::new(&format!("gone{number}"), sample::id().timestamp()).unwrap();
+    let mut head = head(&format!("{number:016x}"), snapshot, START + 55 + number * 10);
+    (head.job, head.is_promised) = (number, is_promised);
+    for versions in [&[][..], &[6 + number]] {
+        let mut record = Record::after(Some(last), head.clone());
+        record.changes = commits(None, versions).changes;
+        last = repository.append_record(record).await.unwrap().1;
+    }
+    last
+}
+
+#[tokio::test]
+async fn a_lost_first_record_is_damage_and_costs_no_other_object() {
+    for (is_promised, is_missing) in [(false, false), (false, true), (true, false), (true, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (repository, mut last) = write(dir.path()).await;
+        for number in 1..=3 {
+            last = add_segment(&repository, last, number, is_promised).await;
+        }
+        let folder = dir.path().join("__coffer_repository_golden/archive/0000000000000001");
+        let (path, remover) = (folder.join("records/0000000000"), Remover::default());
+        let bytes = fs::read(&path).unwrap();
+        if is_missing { fs::remove_file(&path) } else { fs::write(&path, &bytes[1..]) }.unwrap();
+        let request = Request { scope: Scope::Repository, depth: Depth::Full, selection: Selection::All };
+        let damaged = async || repository.verify_and_record(&request, &()).await.unwrap().damaged_objects;
+        assert_eq!(damaged().await, 1, "{is_promised}, {is_missing}");
+        repository.prune(&remover, false).await.unwrap();
+        fs::write(&path, bytes).unwrap();
+        assert_eq!((damaged().await, tablets(&repository, 90).await), (0, vec![(103, 9, 3)]));
+
+        // A prune that was killed leaves the same, and its marker.
+        fs::write(folder.join("expired"), "expired\n").unwrap();
+        fs::remove_file(&path).unwrap();
+        repository.prune(&remover, false).await.unwrap();
+        assert!(!folder.exists());
+    }
 }

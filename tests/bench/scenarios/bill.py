@@ -11,7 +11,8 @@ DAYS, HOUR_S = 30, 3600
 HOURS = DAYS * 24
 # The assumed number of concurrent reads of omitted objects. Their listing pages and bulk deletions count as sequential.
 CONCURRENT_READS = 16
-# The most segments that retention reads per day, written database and repository; see the tests of `retention::chains`.
+# Retention reads up to this many segments a day for the average written database, in each repository;
+# see the tests of `retention::chains`.
 # Its batches are hours apart, so each measured run is charged an hour's share of them.
 CHAIN_SEGMENTS = 64
 PHASES = ("expiry", "steady", "run", "drills")

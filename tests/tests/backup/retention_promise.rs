@@ -234,7 +234,11 @@ async fn a_snapshot_stays_if_anything_between_its_base_and_it_has_been_damaged_s
         run(&mut db).await?;
         let third = run(&mut db).await?;
         assert_eq!(db.labels_in("d").await?.len(), 2);
-        if name == "/packs/" { std::fs::remove_file(&path)? } else { rot(&path)? }
+        if name == "/packs/" {
+            std::fs::remove_file(&path)?
+        } else {
+            rot(&path)?
+        }
         let mut moments = db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
         let fourth = run(&mut db).await?;
         moments.push(db.moment().await?);
@@ -248,5 +252,26 @@ async fn a_snapshot_stays_if_anything_between_its_base_and_it_has_been_damaged_s
         db.check_moments(&site, &moments).await?;
     }
     ensure!(unnoticed.is_empty(), "{unnoticed:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_the_loss_of_the_newest_segment_a_restore_advises_the_time_of_its_snapshot() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    start(&mut db, "'continuous' = '1 SECOND', 'continuous_retention' = '7 DAY'").await?;
+    let earlier = db.files("archive");
+    run(&mut db).await?;
+    let first_record =
+        db.files("archive").into_iter().find(|path| path.ends_with("0000000000") && !earlier.contains(path));
+    db.run("DROP BACKUP SCHEDULE d").await?;
+    std::fs::remove_dir_all(first_record.unwrap().ancestors().nth(2).unwrap())?;
+    let (mut sql, restore) = (db.sql(), "RESTORE DATABASE d AS advised FROM d");
+    let refusal = sql.error(restore).await?.to_string();
+    let time = refusal.split("AS OF \"").nth(1).and_then(|rest| rest.split('"').next()).expect(&refusal);
+    sql.run(&format!("{restore} AS OF '{time}'")).await?;
+    sql.job_finished("SHOW RESTORE FROM advised").await?;
+    let rows = sql.query("SELECT (SELECT count(*) FROM d.t) - (SELECT count(*) FROM advised.t) AS lost").await?;
+    assert_eq!(rows[0].get("lost"), "0", "{refusal}");
     Ok(())
 }

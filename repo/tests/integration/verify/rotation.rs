@@ -160,3 +160,20 @@ async fn a_job_counts_the_damage_that_others_have_recorded_since_its_listing() {
     }
     assert_eq!(repository.conclude(&inventory, BTreeSet::new(), repository, None).await.unwrap().damaged_snapshots, 1);
 }
+
+#[tokio::test]
+async fn a_job_without_a_baseline_finds_a_truncated_archive_pack_and_a_flipped_bit_in_a_new_one() {
+    let mut found = Vec::new();
+    for is_new in [true, false] {
+        let site = Site::new(true).await;
+        let mut last = archive::locate(&site.repository, 60).await.point.unwrap().record;
+        for number in 1..=if is_new { 1 } else { 3 } {
+            last = archive::add_segment(&site.repository, last, number, true).await;
+        }
+        let pack = site.objects.iter().find(|path| path.contains("/archive/") && path.contains("/packs/")).unwrap();
+        site.edit(pack, |bytes| if is_new { bytes[20] ^= 1 } else { _ = bytes.pop() });
+        fs::remove_dir_all(site.dir.path().join("__coffer_repository_golden/__coffer_repository_.verified")).unwrap();
+        found.push(site.turn(1, 1, 20).await);
+    }
+    assert_eq!(found, [1, 1]);
+}

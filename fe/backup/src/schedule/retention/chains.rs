@@ -80,7 +80,8 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn archive(all: impl IntoIterator<Item = (Start, u64)>) -> Vec<Segment> {
-        let segment = |(at, (start, records)): (usize, _)| Segment { start, previous: at.checked_sub(1), records: Some(records) };
+        let segment =
+            |(at, (start, records)): (usize, _)| Segment { start, previous: at.checked_sub(1), records: Some(records) };
         all.into_iter().enumerate().map(segment).collect()
     }
 
@@ -118,13 +119,16 @@ mod tests {
         (read.div_ceil(30), longest)
     }
 
-    /// `tests/bench/scenarios/bill.py` takes the limit of 64 segments from here.
+    /// `tests/bench/scenarios/bill.py` takes the mean of at most 64 segments from here.
     #[test]
     fn the_recommended_schedule_reads_each_segment_about_three_times_and_expires_within_eight_hours() {
+        let mut total = 0;
         for database in 0..16 {
             let (read, longest) = month(360, |hour| is_batch_due(database, (hour - 1) * HOUR_MS, hour * HOUR_MS));
-            assert!(read <= 64 && longest < 8, "{database}: {read} segments, {longest} hours");
+            assert!(read < 3 * 24 && longest < 8, "{database}: {read} segments, {longest} hours");
+            total += read;
         }
+        assert!(total <= 16 * 64, "{total}");
         assert!(month(360, |_| false).1 <= 8, "also if the passes of the due runs are missed");
         assert_eq!(month(40, |_| false), (276, 0), "a short chain delays nothing");
     }

@@ -188,7 +188,7 @@ impl<'a> Evidence<'a> {
             .await
     }
 
-    /// Keeps each expiring snapshot unless everything that restores its promised changes without it has just been read.
+    /// Keeps each expiring snapshot whose [chain](chains) has unreadable metadata or records, or lacks a pack.
     async fn check_replacements(&self, plan: &mut Plan) -> Result<()> {
         let if_replaced = |id: &SnapshotId| self.replaced.lock().unwrap_or_else(PoisonError::into_inner).take(id);
         let replaced = BTreeSet::from_iter(plan.expiring().filter_map(|one| if_replaced(&one.id)));
