@@ -83,13 +83,15 @@ impl Operator<'_> {
 
     /// The archive loses a pack that the recommended schedule has verified. Its next verification must report that.
     pub(crate) async fn lose_verified_pack(&self) -> Result<()> {
-        let repository = self.any_repository();
+        let repository = REPOSITORIES[0];
         let packs = || {
             let archive = bucket::named(repository).list(&(folder_of(repository) + "archive"));
             Vec::from_iter(archive.into_iter().map(|object| object.path).filter(|path| path.contains("/packs/")))
         };
         let earlier = packs();
         self.database_with_rows().await?;
+        // The archive is written every 10 seconds.
+        events::sleep(11_000).await;
         self.run_schedules().await?;
         let Some(path) = self.random.any(packs().into_iter().filter(|path| !earlier.contains(path))) else {
             return Ok(());
