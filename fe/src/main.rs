@@ -1,6 +1,8 @@
 //! Starts the frontend. Exit codes: 0 after a requested stop, 1 on a startup or runtime failure, 2 for invalid
 //! arguments or configuration.
 
+mod allocator;
+
 use clap::Parser;
 use coffer_fe::arguments::Arguments;
 use coffer_fe::exec::variables::SERVER_VERSION;
@@ -16,6 +18,7 @@ fn main() -> ExitCode {
     if std::env::args_os().skip(1).eq([query::WORKER_ARGUMENT]) {
         return query::run_worker(SERVER_VERSION).map_or_else(|error| failed(&error, 1), |()| ExitCode::SUCCESS);
     }
+    allocator::tune();
     let arguments = Arguments::parse();
     let tool = arguments.tool.clone();
     match (arguments.config(), tool) {

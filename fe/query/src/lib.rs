@@ -54,7 +54,7 @@ pub use scan::stored::TabletReader;
 pub use stream::QueryStream;
 pub use system_tables::table_names as system_tables;
 pub use views::Described;
-pub use worker::{WORKER_ARGUMENT, run_worker};
+pub use worker::{TUNED_VARIABLE, WORKER_ARGUMENT, run_worker};
 pub use zone::zone;
 
 use catalog::{CATALOG, Catalog, ViewSlots};

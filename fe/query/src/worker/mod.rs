@@ -19,5 +19,5 @@ mod protocol;
 mod serve;
 
 pub(super) use client::Workers;
-pub use protocol::WORKER_ARGUMENT;
+pub use protocol::{TUNED_VARIABLE, WORKER_ARGUMENT};
 pub use serve::run_worker;

@@ -1,6 +1,8 @@
 //! One worker process as the frontend sees it: starting, messaging, measuring, killing and cleaning up after it.
 
-use super::protocol::{self, Command, MAX_REPLY_BYTES, Reply, Setup, WORKER_ARGUMENT, read_frame, write_frame};
+use super::protocol::{
+    self, Command, MAX_REPLY_BYTES, Reply, Setup, TUNED_VARIABLE, WORKER_ARGUMENT, read_frame, write_frame,
+};
 use coffer_fe_meta::error::{Context, Error, ErrorKind, Result};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
@@ -91,7 +93,11 @@ impl Worker {
         setup.spill_dir.push(format!("coffer-query-{}", uuid::Uuid::new_v4().simple()));
         let (socket, theirs) = UnixStream::pair()?;
         // `/proc/self/exe` is the running executable even after an upgrade has replaced the file.
-        let child = tokio::process::Command::new("/proc/self/exe")
+        let mut command = tokio::process::Command::new("/proc/self/exe");
+        if std::env::var_os(TUNED_VARIABLE).is_some() {
+            command.env_remove("GLIBC_TUNABLES");
+        }
+        let child = command
             .arg0("coffer-query")
             .arg(WORKER_ARGUMENT)
             .env("TMPDIR", &setup.spill_dir)

@@ -17,6 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The only command-line argument of a query worker.
 pub const WORKER_ARGUMENT: &str = "--query-worker";
+/// The frontend sets this environment variable together with its own `GLIBC_TUNABLES`, which workers must not inherit.
+pub const TUNED_VARIABLE: &str = "COFFER_FE_ALLOCATOR_TUNED";
 /// The largest frame that the frontend accepts.
 pub(super) const MAX_REPLY_BYTES: usize = MAX_RESULT_ROW_BYTES;
 /// The largest frame that a worker accepts, enough for the catalog entries of millions of tablets.
