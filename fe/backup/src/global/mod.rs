@@ -225,6 +225,14 @@ impl Content {
             // Leave root's `copied_from` unset: root cannot be dropped and is never synced with another cluster's root.
             let user = &User { copied_from: origin(&user.copied_from).filter(|_| !name.is_root()), ..user.clone() };
             let options = options_for(existing.and_then(|old| old.copied_from.as_deref()));
+            let is_new_copy = existing.is_none() && !options.overwrite;
+            if let Some(own) = source.filter(|_| is_new_copy).and_then(|source| shadowed(state, &name, source)) {
+                let detail = format!(
+                    "it would take over logins of the existing account {own}; create it by hand if you want that"
+                );
+                plan.note("USER", &name.to_string(), "SKIP", &detail);
+                continue;
+            }
             let holds_node = |user| Rights::of(user, name.is_root(), &roles).holds(Privilege::Node);
             let has_node = existing.into_iter().chain([user]).any(holds_node);
             let is_equal =
@@ -239,6 +247,13 @@ impl Content {
         }
         plan
     }
+}
+
+/// An account that is no copy from cluster `source`, and some of whose clients would log in as `new` instead.
+fn shadowed(state: &State, new: &AccountName, source: &str) -> Option<AccountName> {
+    let namesakes = state.users.range(new.user.clone()..).take_while(|(key, _)| key.starts_with(&new.user));
+    let own = namesakes.filter(|(_, user)| user.copied_from.as_deref() != Some(source));
+    own.map(|(key, _)| AccountName::from_key(key)).find(|own| new.shadows(own))
 }
 
 /// The action for a user or role. `is_equal` is `None` if none of that name exists.

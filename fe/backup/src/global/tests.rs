@@ -176,3 +176,23 @@ fn the_additions_of_feature_version_13_are_still_read() {
     assert_eq!((empty.id, empty.name.as_str(), empty.empty, content.predecessors.len()), (7, "d", true, 1));
     assert_eq!(content.schedule_id("s").unwrap(), "a1");
 }
+
+#[test]
+fn a_new_copy_that_would_shadow_an_own_account_is_skipped_but_an_earlier_one_is_updated() {
+    let (mut original, mut state) = (cluster(), cluster());
+    for key in ["app", "app@10.%", "etl@10.%", "etl@127.%", "ops@10.%", "root@localhost"] {
+        original.users.insert(key.to_owned(), User { sha1: Some([3; 20]), ..User::default() });
+    }
+    for (key, origin) in [("app", Some("a")), ("etl", None), ("etl@10.%", Some("a")), ("ops@127.%", None)] {
+        state.users.insert(key.to_owned(), User { copied_from: origin.map(str::to_owned), ..User::default() });
+    }
+    let plan = |overwrite| {
+        Content::of(&original, None).unwrap().plan_copy(&state, "a", Options { overwrite, holds_node: true, now_ms: 2 })
+    };
+    let Plan { restore, changes } = plan(false);
+    assert_eq!(Vec::from_iter(restore.new_users.keys()), ["app@10.%", "ops@10.%"]);
+    assert_eq!(Vec::from_iter(restore.replaced_users.keys()), ["app", "etl@10.%"]);
+    let skipped = changes.iter().filter(|change| change.action == "SKIP").map(|change| &change.name);
+    assert_eq!(Vec::from_iter(skipped), ["'etl'@'127.%'", "'root'@'localhost'"]);
+    assert_eq!(plan(true).restore.new_users.len(), 4);
+}

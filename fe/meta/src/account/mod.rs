@@ -17,7 +17,7 @@ pub use rights::{Rights, built_in_role};
 
 use crate::error::{Error, Result};
 use coffer_stdx::secret::Secret;
-use pattern::host_rank;
+use pattern::{host_rank, hosts_overlap, specificity};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,6 +53,12 @@ impl AccountName {
     /// The account's key in the replicated state: `user@host`, or just `user` if the host is `%`.
     pub fn key(&self) -> String {
         if self.host == ANY_HOST { self.user.clone() } else { format!("{}@{}", self.user, self.host) }
+    }
+
+    /// Whether [`best_match`] would choose this account for some clients of `other`.
+    pub fn shadows(&self, other: &AccountName) -> bool {
+        let rank = |name: &AccountName| (specificity(&name.host), name.key());
+        self.user == other.user && rank(self) > rank(other) && hosts_overlap(&self.host, &other.host)
     }
 
     /// Parse the result of [`AccountName::key`].
@@ -255,6 +261,35 @@ mod tests {
         assert!(native.accept("sesam") && native.sha256.is_none());
         for wrong in ["", "*12", "x", &format!("*{}", "G".repeat(40)), &format!("*{}", "é".repeat(20))] {
             assert!(NewPassword::from_digest(wrong).is_none(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_account_shadows_another_exactly_if_it_takes_over_a_login() {
+        let hosts = [
+            "%",
+            "%.1",
+            "10.%",
+            "10._.0.1",
+            "10.0.0.1",
+            "10.0.0.2",
+            "10.1.%",
+            "127.%",
+            "127.0.0.1",
+            "localhost",
+            "::1",
+        ];
+        let clients = ["10.0.0.1", "10.0.0.2", "10.1.0.1", "127.0.0.1", "::1"];
+        let name = |host| AccountName::new("etl", host).unwrap();
+        for (new, old) in hosts.into_iter().flat_map(|new| hosts.map(|old| (name(new), name(old)))) {
+            let login = |names: &[&AccountName], client| {
+                let users = names.iter().map(|name| (name.key(), User::default())).collect();
+                best_match(&users, "etl", client).map(|(key, _)| key.to_owned())
+            };
+            let moves =
+                |client| login(&[&old], client).is_some_and(|before| login(&[&old, &new], client) != Some(before));
+            assert_eq!(new.shadows(&old), clients.into_iter().any(moves), "{new} {old}");
+            assert!(!new.shadows(&AccountName::new("eve", &old.host).unwrap()));
         }
     }
 }

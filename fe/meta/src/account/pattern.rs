@@ -1,6 +1,10 @@
 //! Matching of LIKE patterns and host patterns.
 
+use std::collections::BTreeSet;
 use std::convert::identity;
+
+/// The addresses that the host pattern `localhost` matches.
+const LOCAL_ADDRESSES: [&str; 2] = ["127.0.0.1", "::1"];
 
 /// Whether a text matches a LIKE pattern: `%`, `_`, backslash escapes; ASCII case does not matter.
 pub fn like(pattern: &str, text: &str) -> bool {
@@ -70,9 +74,38 @@ fn pieces(pattern: &str, read: fn(char) -> char) -> Vec<Piece> {
 
 /// How specifically a host pattern matches an address: larger is more specific, and `None` is no match.
 pub(super) fn host_rank(pattern: &str, host: &str) -> Option<(bool, usize)> {
-    let local = pattern.eq_ignore_ascii_case("localhost") && matches!(host, "127.0.0.1" | "::1");
+    let local = pattern.eq_ignore_ascii_case("localhost") && LOCAL_ADDRESSES.contains(&host);
+    (local || like(pattern, host)).then(|| specificity(pattern))
+}
+
+pub(super) fn specificity(pattern: &str) -> (bool, usize) {
     let literal = pattern.find(['%', '_']).unwrap_or(pattern.len());
-    (local || like(pattern, host)).then_some((literal == pattern.len(), literal))
+    (literal == pattern.len(), literal)
+}
+
+/// Whether some text matches both host patterns.
+pub(super) fn hosts_overlap(left: &str, right: &str) -> bool {
+    if LOCAL_ADDRESSES.iter().any(|host| host_rank(left, host).and(host_rank(right, host)).is_some()) {
+        return true;
+    }
+    let (left, right) = (pieces(left, lower), pieces(right, lower));
+    // The pairs of positions that one text can reach. Each step leads to a later pair, so none is visited twice.
+    let mut open = BTreeSet::from([(0, 0)]);
+    while let Some((l, r)) = open.pop_first() {
+        match (left.get(l), right.get(r)) {
+            (None, None) => return true,
+            (Some(Piece::Any), _) | (_, Some(Piece::Any)) => {
+                open.extend(
+                    [(l + 1, r), (l, r + 1)].into_iter().filter(|(l, r)| *l <= left.len() && *r <= right.len()),
+                );
+            }
+            (Some(one), Some(other)) if one == other || [one, other].contains(&&Piece::One) => {
+                _ = open.insert((l + 1, r + 1))
+            }
+            _ => {}
+        }
+    }
+    false
 }
 
 #[cfg(test)]
