@@ -6,7 +6,7 @@ use super::progress::State;
 use super::side::{Cluster, default_if_dropped};
 use super::snapshot::PartitionVersions;
 use crate::screen;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::Result;
 use std::collections::BTreeMap;
 
 /// Attempts to compare a whole table, which a concurrent load invalidates, before comparing by partition.
@@ -127,16 +127,13 @@ impl TableComparison<'_> {
         let (source, target) =
             futures::join!(self.source.fingerprint(&of, columns), self.target.fingerprint(&of, columns));
         let (source, target) = (source?, target?);
-        let rows = target.first().and_then(|(_, rows)| rows.parse().ok());
-        let rows = rows.ok_or_else(|| Error::bug("a count that is no number"))?;
         let what = differences(&source, &target);
-        Ok((if what.is_empty() { Outcome::Equal } else { Outcome::Different { what } }, rows))
+        Ok((if what.is_empty() { Outcome::Equal } else { Outcome::Different { what } }, target.rows))
     }
 
     async fn count(&mut self, partition: &str) -> Result<u64> {
         let of = self.name(Some(partition));
-        let counted = self.target.fingerprint(&of, &[]).await?;
-        counted.first().and_then(|(_, rows)| rows.parse().ok()).ok_or_else(|| Error::bug("a count that is no number"))
+        Ok(self.target.fingerprint(&of, &[]).await?.rows)
     }
 
     /// Copies a whole table's outcome to each of its partitions. Counts each partition's rows if there are several.

@@ -185,7 +185,7 @@ pub(super) fn columns(table: &str, before: Option<&Columns>, source: &Columns, t
     if source == target || source.is_empty() || target.is_empty() {
         return None;
     }
-    let unlike = |other: &Columns| differences(&Vec::from_iter(source.clone()), &Vec::from_iter(other.clone()));
+    let unlike = |other: &Columns| differing_keys(source, other);
     let outcome = match before {
         Some(before) => combine_changes(
             (source != before).then(|| Outcome::AlteredAfter { what: unlike(before) }),
@@ -216,18 +216,23 @@ pub(super) fn added_after_plan(table: &str, source: &Partitions) -> Vec<Compared
     by_versions(table, &BTreeMap::new(), source, &Partitions::new())
 }
 
-/// Name and value pairs to compare: `rows` first, then the checksum of each column.
-pub(super) type Fingerprint = Vec<(String, String)>;
+/// What is compared of a table or partition.
+#[derive(Debug)]
+pub(super) struct Fingerprint {
+    pub(super) rows: u64,
+    /// By column.
+    pub(super) checksums: BTreeMap<String, String>,
+}
 
+/// `rows` if the row counts differ, and the columns whose checksums do.
 pub(super) fn differences(source: &Fingerprint, target: &Fingerprint) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
-    for (name, value) in source {
-        if target.iter().find(|(known, _)| known == name).is_none_or(|(_, other)| other != value) {
-            found.push(name.clone());
-        }
-    }
-    found.extend(target.iter().map(|(name, _)| name).filter(|name| !source.iter().any(|(n, _)| n == *name)).cloned());
-    found
+    let rows = (source.rows != target.rows).then(|| "rows".to_owned());
+    rows.into_iter().chain(differing_keys(&source.checksums, &target.checksums)).collect()
+}
+
+fn differing_keys(source: &BTreeMap<String, String>, target: &BTreeMap<String, String>) -> Vec<String> {
+    let changed = source.keys().filter(|name| source.get(*name) != target.get(*name));
+    changed.chain(target.keys().filter(|name| !source.contains_key(*name))).cloned().collect()
 }
 
 #[cfg(test)]
@@ -291,13 +296,14 @@ mod tests {
 
     #[test]
     fn differences_are_named() {
-        let print = |rows: &str, sum: &str| -> Fingerprint {
-            vec![("rows".to_owned(), rows.to_owned()), ("c".to_owned(), sum.to_owned())]
+        let print = |rows, column: &str, sum: &str| Fingerprint {
+            rows,
+            checksums: [(column.to_owned(), sum.to_owned())].into(),
         };
-        assert_eq!(differences(&print("1", "2"), &print("1", "2")), Vec::<String>::new());
-        assert_eq!(differences(&print("1", "2"), &print("2", "3")), ["rows", "c"]);
-        assert_eq!(differences(&print("1", "2")[..1].to_vec(), &print("1", "2")), ["c"]);
-        assert_eq!(differences(&print("1", "2"), &print("1", "2")[..1].to_vec()), ["c"]);
+        assert_eq!(differences(&print(1, "rows", "2"), &print(1, "rows", "2")), Vec::<String>::new());
+        assert_eq!(differences(&print(1, "rows", "1"), &print(1, "rows", "2")), ["rows"]);
+        assert_eq!(differences(&print(1, "c", "2"), &print(2, "c", "3")), ["rows", "c"]);
+        assert_eq!(differences(&print(1, "c", "2"), &print(1, "d", "2")), ["c", "d"]);
     }
 
     /// Compare the partition of `MARK`, given its current (id, version) on each side.

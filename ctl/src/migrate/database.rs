@@ -1,6 +1,6 @@
 //! Parses and formats database properties, and decides which of them a migration copies. No I/O.
 
-use coffer_ddl::properties::quoted;
+use coffer_ddl::properties::{REPLICATION_ALLOCATION, REPLICATION_NUM, allocated_replicas, quoted};
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
@@ -27,6 +27,13 @@ pub(super) fn get<'a>(properties: &'a Properties, key: &str) -> &'a str {
 
 pub(super) fn is_on(properties: &Properties, key: &str) -> bool {
     get(properties, key).eq_ignore_ascii_case("true")
+}
+
+/// The property that sets the replicas of new tables, and their number.
+pub(super) fn default_replicas(properties: &Properties) -> Option<(&'static str, u64)> {
+    let number = get(properties, REPLICATION_NUM).trim().parse().ok().map(|count| (REPLICATION_NUM, count));
+    number
+        .or_else(|| Some((REPLICATION_ALLOCATION, allocated_replicas(get(properties, REPLICATION_ALLOCATION))?.into())))
 }
 
 pub(super) fn of(pairs: &[(&str, &str)]) -> Properties {

@@ -6,9 +6,10 @@
 use super::left_behind::{self, CopiedExtras};
 use super::plan::{self, Request};
 use super::progress::{self, JobStats, JobStatus, Next, State, Step, TableBeforeBackup};
+use super::protection::Protection;
 use super::report::{self, Report, Verdict};
 use super::side::{Cluster, default_if_dropped, denied_to_invalid};
-use super::{accounts, check, database, properties, snapshot};
+use super::{accounts, check, database, probe, properties, snapshot};
 use crate::cli::{MigrateArgs, Output};
 use crate::client::{self, job, seconds_now};
 use crate::screen;
@@ -66,6 +67,7 @@ pub(super) async fn run(
     let none = JobStats::default();
     let mut report = Report::new(&state, &none, &compared);
     report.left_behind = run.finish(&state, args.accounts).await?;
+    report.protection = Protection::of(&mut run.source, &mut run.target, &state.request).await;
     report::save(dir, &report, &report.text())?;
     report::print(args.output, &report, &report.text())?;
     Ok(match report.result {
@@ -98,7 +100,8 @@ impl Run {
         if from.repository.as_ref().is_some_and(|place| matches!(place.error.as_str(), "" | "NULL")) {
             from.label_taken = self.source.snapshot(&request.repository, label).await?.is_some();
         }
-        let plan = plan::plan(request, &from, &to);
+        let mut plan = plan::plan(request, &from, &to);
+        probe::check_repositories(&mut plan, request, (&mut self.source, &from), (&mut self.target, &to)).await?;
         screen::stderr_line(&report::plan(&plan, request, label));
         Ok(plan)
     }

@@ -1,6 +1,7 @@
 //! Plans a migration from the state of both clusters, and checks that it is possible. Does no I/O.
 
 use super::properties;
+use coffer_ddl::properties::REPLICATION_NUM;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -63,6 +64,8 @@ pub(super) struct ClusterState {
     pub(super) views: BTreeMap<String, String>,
     /// The backup or restore that is running in the database, if any.
     pub(super) running_job: Option<String>,
+    /// The property that sets the replicas of the database's new tables, and their number.
+    pub(super) default_replicas: Option<(&'static str, u64)>,
     /// Number of live backends.
     pub(super) backends: u64,
     /// Free bytes on the live backends.
@@ -103,8 +106,10 @@ pub(super) fn plan(request: &Request, from: &ClusterState, to: &ClusterState) ->
 /// Plan a migration to a standby. Unlike in `plan`, running jobs and an empty source are allowed. If the standby
 /// already `exists`, its tables will be replaced and their files reused, so their space counts as free.
 pub(super) fn for_standby(request: &Request, from: &ClusterState, to: &ClusterState, exists: bool) -> Plan {
-    let (from, mut to) =
-        (ClusterState { running_job: None, ..from.clone() }, ClusterState { running_job: None, ..to.clone() });
+    let (from, mut to) = (
+        ClusterState { running_job: None, ..from.clone() },
+        ClusterState { running_job: None, default_replicas: None, ..to.clone() },
+    );
     let tables = to.tables.as_mut().map(std::mem::take).unwrap_or_default();
     let partitions = tables.values().flat_map(BTreeMap::values);
     to.free_bytes += partitions.map(|partition| partition.bytes * partition.replicas).sum::<u64>();
@@ -141,7 +146,7 @@ fn assess(request: &Request, from: &ClusterState, to: &ClusterState) -> Plan {
     }
     objections(&mut plan, request, from, to);
     plan.objections.extend(properties::objections(&request.restore_properties));
-    notes(&mut plan, from, to);
+    notes(&mut plan, database, from, to);
     if most > to.backends {
         let few = format!("{most} replicas are wanted, but the target has {} backends", to.backends);
         match wanted(most) {
@@ -181,18 +186,8 @@ fn objections(plan: &mut Plan, request: &Request, from: &ClusterState, to: &Clus
             Some(_) => {}
         }
     }
-    if let (Some(source), Some(target)) = (&from.repository, &to.repository) {
-        if source.read_only {
-            object(format!("repository {} is read only at the source", request.repository));
-        }
-        let at =
-            |place: &RepositoryStatus| (place.location.trim_end_matches('/').to_owned(), place.remote_name.clone());
-        if at(source) != at(target) {
-            object(format!(
-                "the repositories are not the same: {} ({}) at the source, {} ({}) at the target",
-                source.location, source.remote_name, target.location, target.remote_name
-            ));
-        }
+    if from.repository.as_ref().is_some_and(|source| source.read_only) {
+        object(format!("repository {} is read only at the source", request.repository));
     }
     if from.label_taken {
         object("the repository holds a snapshot with this label already: choose another with --label".to_owned());
@@ -222,12 +217,33 @@ fn objections(plan: &mut Plan, request: &Request, from: &ClusterState, to: &Clus
     }
 }
 
-fn notes(plan: &mut Plan, from: &ClusterState, to: &ClusterState) {
+/// Describes both clusters' repositories, unless their locations are spelled alike.
+pub(super) fn differing_locations(from: &ClusterState, to: &ClusterState) -> Option<String> {
+    let (source, target) = from.repository.as_ref().zip(to.repository.as_ref())?;
+    let at = |place: &RepositoryStatus| (place.location.trim_end_matches('/').to_owned(), place.remote_name.clone());
+    (at(source) != at(target)).then(|| {
+        format!(
+            "{} ({}) at the source, {} ({}) at the target",
+            source.location, source.remote_name, target.location, target.remote_name
+        )
+    })
+}
+
+fn notes(plan: &mut Plan, database: &str, from: &ClusterState, to: &ClusterState) {
     if from.version != to.version {
         plan.notes.push(format!("source and target have different versions: {} and {}", from.version, to.version));
     }
     if to.tables.is_none() {
         plan.notes.push("the database will be created at the target".to_owned());
+    }
+    let default = to.default_replicas.or(from.default_replicas);
+    if let Some((key, replicas)) = default.filter(|(_, replicas)| (1..*replicas).contains(&to.backends)) {
+        let (backends, tag) = (to.backends, if key == REPLICATION_NUM { "" } else { "tag.location.default: " });
+        plan.notes.push(format!(
+            "CREATE TABLE will fail at the target: the database's default {key} is {replicas}, but the target has {backends} \
+             backends. Add backends, or run there once it takes writes: ALTER DATABASE `{database}` SET PROPERTIES \
+             (\"{key}\" = \"{tag}{backends}\")"
+        ));
     }
 }
 
@@ -317,7 +333,7 @@ pub(super) mod tests {
     #[test]
     fn all_objections_are_reported_together() {
         type Spoil = fn(&mut Request, &mut ClusterState, &mut ClusterState);
-        let cases: [(&str, Spoil); 17] = [
+        let cases: [(&str, Spoil); 16] = [
             ("no such property", |request, _, _| request.restore_properties = given("replicaton_num=1")),
             ("4 replicas are wanted", |request, _, _| request.restore_properties = given("replication_num=4")),
             ("2 replicas are wanted", |request, _, to| {
@@ -331,10 +347,6 @@ pub(super) mod tests {
             ("target knows no repository r: CREATE READ ONLY REPOSITORY", |_, _, to| to.repository = None),
             ("does not answer: gone", |_, _, to| {
                 to.repository = Some(RepositoryStatus { error: "gone".to_owned(), ..to.repository.clone().unwrap() });
-            }),
-            ("not the same: s3://x/ (r) at the source, s3://y (r)", |_, _, to| {
-                to.repository =
-                    Some(RepositoryStatus { location: "s3://y".to_owned(), ..to.repository.clone().unwrap() });
             }),
             ("read only at the source", |_, from, _| from.repository.as_mut().unwrap().read_only = true),
             ("with this label already", |_, from, _| from.label_taken = true),

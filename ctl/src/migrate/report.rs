@@ -4,6 +4,7 @@ use super::compare::{COLUMNS, Compared, Outcome};
 use super::left_behind;
 use super::plan::{Plan, Request, size};
 use super::progress::{JobStats, State};
+use super::protection::Protection;
 use crate::cli::Output;
 use crate::screen;
 use coffer_stdx::{Error, Result, fsx};
@@ -73,6 +74,7 @@ pub(super) struct Report<'a> {
     pub(super) rows: u64,
     /// Descriptions of the source's objects that the migration does not copy.
     pub(super) left_behind: Vec<String>,
+    pub(super) protection: Protection,
 }
 
 impl<'a> Report<'a> {
@@ -90,6 +92,7 @@ impl<'a> Report<'a> {
             later,
             rows: partitions.iter().filter_map(|one| one.rows).sum(),
             left_behind: Vec::new(),
+            protection: Protection::default(),
         }
     }
 
@@ -137,6 +140,7 @@ impl<'a> Report<'a> {
             }
         }
         lines.extend(left_behind::lines(&self.left_behind));
+        lines.extend(self.protection.lines());
         lines.extend(self.only_counted());
         let equal = self.partitions.iter().filter(|one| one.outcome == Outcome::Equal).count();
         let all = self.partitions.iter().filter(|one| one.partition != COLUMNS).count();

@@ -4,11 +4,15 @@ use super::compare::{Columns, Fingerprint};
 use super::database::{self, Properties};
 use super::plan::{ClusterState, Partition, Partitions, RepositoryStatus, parse_size};
 use super::progress::JobStatus;
+use crate::screen;
 use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
 const UNKNOWN_DATABASE: u16 = 1049;
+const IDLE_POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Cluster {
@@ -81,6 +85,7 @@ impl Cluster {
             tables,
             views,
             running_job: busy,
+            default_replicas: database::default_replicas(&self.properties(database).await?),
             backends: alive().count() as u64,
             free_bytes: alive().map(|row| parse_size(row.get("AvailCapacity"))).sum(),
             ..ClusterState::default()
@@ -140,6 +145,19 @@ impl Cluster {
         Ok(None)
     }
 
+    /// Waits until the database has no running job, such as a scheduled backup or a job of an earlier `cofferctl migrate`.
+    /// A database runs only one job at a time.
+    pub(super) async fn wait_until_idle(&mut self, database: &str) -> Result<()> {
+        let mut told = false;
+        while let Some(job) = self.running_job(database).await? {
+            if !std::mem::replace(&mut told, true) {
+                screen::stderr_line(&format!("waiting for {job} at the {}", self.role));
+            }
+            tokio::time::sleep(IDLE_POLL).await;
+        }
+        Ok(())
+    }
+
     /// Probe each table with `LIMIT 0` and return the errors.
     pub(super) async fn unreadable(&mut self, database: &str, tables: &[String]) -> Vec<String> {
         let mut found = Vec::new();
@@ -186,9 +204,12 @@ impl Cluster {
         let sums: String = columns.iter().map(|column| format!(", checksum(`{column}`)")).collect();
         let rows = self.query(&format!("SELECT count(*){sums} FROM {of}")).await?;
         let row = rows.first().ok_or_else(|| Error::bug("a count without a row"))?;
-        let values = row.cells().iter().map(|(_, value)| value.clone().unwrap_or_else(|| "NULL".to_owned()));
-        let names = std::iter::once("rows".to_owned()).chain(columns.iter().cloned());
-        Ok(names.zip(values).collect())
+        let mut values = row.cells().iter().map(|(_, value)| value.clone().unwrap_or_else(|| "NULL".to_owned()));
+        let rows = values
+            .next()
+            .and_then(|count| count.parse().ok())
+            .ok_or_else(|| Error::bug("the row count is not a number"))?;
+        Ok(Fingerprint { rows, checksums: columns.iter().cloned().zip(values).collect() })
     }
 }
 
@@ -206,4 +227,8 @@ pub(super) fn denied_to_invalid(error: Error) -> Error {
         ErrorKind::Denied => Error::invalid(error.message()),
         _ => error,
     }
+}
+
+pub(super) fn random_id() -> String {
+    format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }

@@ -1,5 +1,6 @@
 //! `cofferctl migrate --follow`, `--cutover` and `--promote` between two real clusters.
 
+mod arrival;
 mod cutover;
 mod failback;
 mod failover;

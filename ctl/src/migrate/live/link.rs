@@ -5,11 +5,10 @@ use crate::cli::MigrateArgs;
 use crate::migrate::database::{Properties, STANDBY, get, is_on};
 use crate::migrate::left_behind::{self, CopiedExtras};
 use crate::migrate::plan::{self, Plan, Request};
-use crate::migrate::report;
-use crate::migrate::side::{Cluster, denied_to_invalid};
+use crate::migrate::side::{Cluster, denied_to_invalid, random_id};
+use crate::migrate::{probe, report};
 use crate::screen;
 use coffer_stdx::{Error, Result};
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 /// Maximum length of the snapshot label prefix. Leaves room for two ids within the label limit of 195 bytes.
@@ -76,7 +75,7 @@ impl Link {
         if self.claim.role == Role::Cutover && is_on(&here, STANDBY) {
             plan.objections.push("the source is itself a standby; open it first".to_owned());
         }
-        for cluster in [source, target] {
+        for cluster in [&mut *source, &mut *target] {
             if is_too_old(cluster, name).await? {
                 plan.objections.push(format!(
                     "the {} does not support standby databases; upgrade all its frontends",
@@ -84,6 +83,7 @@ impl Link {
                 ));
             }
         }
+        probe::check_repositories(&mut plan, request, (source, &from), (target, &to)).await?;
         let mut steps = vec![
             format!("at {}: keep database {name} a standby, which refuses all other writes", request.to),
             format!("back up at {} and restore at the target, through repository {}", request.from, request.repository),
@@ -156,8 +156,4 @@ pub(super) async fn alter(cluster: &mut Cluster, database: &str, change: &Change
 pub(super) async fn inspect(cluster: &mut Cluster, database: &str) -> Result<Properties> {
     let late = format!("the {} did not answer within {} s", cluster.role, INSPECT_TIMEOUT.as_secs());
     tokio::time::timeout(INSPECT_TIMEOUT, cluster.properties(database)).await.map_err(|_| Error::timeout(late))?
-}
-
-pub(super) fn random_id() -> String {
-    format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }

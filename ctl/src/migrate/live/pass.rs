@@ -1,21 +1,18 @@
 //! One pass: an incremental backup of the source, and a restore that makes the standby equal to it.
 
 use super::labels;
-use super::link::{Link, alter, random_id, rollback_message};
+use super::link::{Link, alter, rollback_message};
 use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, POSITION, SOURCE};
 use crate::client::{self, job};
 use crate::migrate::accounts;
 use crate::migrate::database::{self, Properties, STANDBY_OWNER, STANDBY_SNAPSHOT, get};
 use crate::migrate::plan::{Request, size};
 use crate::migrate::progress::JobStats;
-use crate::migrate::side::Cluster;
-use crate::screen;
+use crate::migrate::side::random_id;
 use crate::sql::Row;
 use coffer_stdx::{Error, Result};
 use serde::Serialize;
-use std::time::{Duration, Instant};
-
-const IDLE_POLL: Duration = Duration::from_millis(100);
+use std::time::Instant;
 
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Pass {
@@ -43,8 +40,8 @@ impl Link {
         let begun = Instant::now();
         let name = self.request.database.clone();
         let standby = self.claim_standby().await?;
-        wait_until_idle(&mut self.target, &name).await?;
-        wait_until_idle(&mut self.source, &name).await?;
+        self.target.wait_until_idle(&name).await?;
+        self.source.wait_until_idle(&name).await?;
         self.check_source(&standby).await?;
         self.latest_label = self.new_label(&standby);
         let backup = self.back_up().await?;
@@ -155,17 +152,4 @@ impl Link {
         let show = client::show_restore(name, label);
         Ok(job::follow(&mut self.target.session, &show, "restore").await?.row)
     }
-}
-
-/// Waits until the database has no running job, such as a scheduled backup or a job of an earlier `cofferctl migrate`.
-/// A database runs only one job at a time.
-pub(super) async fn wait_until_idle(cluster: &mut Cluster, database: &str) -> Result<()> {
-    let mut told = false;
-    while let Some(job) = cluster.running_job(database).await? {
-        if !std::mem::replace(&mut told, true) {
-            screen::stderr_line(&format!("waiting for {job} at the {}", cluster.role));
-        }
-        tokio::time::sleep(IDLE_POLL).await;
-    }
-    Ok(())
 }

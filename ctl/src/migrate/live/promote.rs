@@ -1,13 +1,12 @@
 //! `--promote`: makes a standby writable after its source is lost, and reports its recovery point.
 
-use super::link::{alter, inspect, random_id};
+use super::link::{alter, inspect};
 use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, MIGRATION, MOVED_TO, Phase, Role};
-use super::pass::wait_until_idle;
 use super::recovery_point::RecoveryPoint;
 use crate::cli::MigrateArgs;
 use crate::migrate::database::{Properties, READ_ONLY, STANDBY, get, is_on};
 use crate::migrate::report;
-use crate::migrate::side::{Cluster, denied_to_invalid};
+use crate::migrate::side::{Cluster, denied_to_invalid, random_id};
 use crate::screen;
 use coffer_stdx::{Error, ErrorKind, Result};
 use jiff::Timestamp;
@@ -100,7 +99,7 @@ async fn open(target: &mut Cluster, name: &str, standby: &Properties) -> Result<
     let mut claim = marks::set_owner(standby, &Claim::new(Role::Cutover, random_id()).next_owner());
     claim.expected.retain(|key, _| !claim.set.contains_key(key));
     alter(target, name, &claim).await?;
-    if tokio::time::timeout(RESTORE_GRACE, wait_until_idle(target, name)).await.is_err() {
+    if tokio::time::timeout(RESTORE_GRACE, target.wait_until_idle(name)).await.is_err() {
         // If the restore has just ended there is nothing to cancel. If it still runs, the next statement fails.
         let _ = target.query(&format!("CANCEL RESTORE FROM `{name}`")).await;
     }

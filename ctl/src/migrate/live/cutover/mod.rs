@@ -6,8 +6,8 @@ mod verify;
 
 use super::link::{Link, alter, inspect};
 use super::marks::{self, Phase};
-use super::pass::wait_until_idle;
 use crate::cli::MigrateArgs;
+use crate::migrate::protection::Protection;
 use crate::migrate::side::denied_to_invalid;
 use crate::{interrupt, screen};
 use coffer_stdx::{Error, Result};
@@ -45,6 +45,9 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
     let left_behind = if is_moved { link.left_behind().await } else { Vec::new() };
     let mut report = Report::new(&outcome, &link.request, &passes);
     (report.pause_seconds, report.left_behind) = (pause.map(|pause| pause.as_secs_f64()), left_behind);
+    if is_moved {
+        report.protection = Some(Protection::of(&mut link.source, &mut link.target, &link.request).await);
+    }
     crate::migrate::report::print(args.output, &report, &report.text())?;
     // The exit code says which side accepts writes, so a failure to save the report must not change it.
     if let Err(error) = save(dir, &report) {
@@ -144,7 +147,7 @@ impl Driver {
             }
             previous = took;
         }
-        wait_until_idle(&mut self.link.source, &self.link.request.database).await
+        self.link.source.wait_until_idle(&self.link.request.database).await
     }
 
     async fn last_pass(&mut self) -> Result<()> {

@@ -5,6 +5,7 @@ use super::verify::Round;
 use crate::migrate::left_behind;
 use crate::migrate::live::pass::Pass;
 use crate::migrate::plan::Request;
+use crate::migrate::protection::Protection;
 use serde::Serialize;
 
 #[derive(Debug, Serialize)]
@@ -34,6 +35,8 @@ pub(super) struct Report<'a> {
     /// Time from making the source read-only until either side accepted writes.
     pub(super) pause_seconds: Option<f64>,
     pub(super) left_behind: Vec<String>,
+    /// `None` unless the database has moved.
+    pub(super) protection: Option<Protection>,
 }
 
 impl<'a> Report<'a> {
@@ -44,7 +47,7 @@ impl<'a> Report<'a> {
             Outcome::RolledBack(reason) => (Verdict::RolledBack, Some(reason.as_str())),
             Outcome::Unfinished(reason) => (Verdict::Unfinished, Some(reason.as_str())),
         };
-        Report { result, reason, request, passes, pause_seconds: None, left_behind: Vec::new() }
+        Report { result, reason, request, passes, pause_seconds: None, left_behind: Vec::new(), protection: None }
     }
 
     pub(super) fn text(&self) -> String {
@@ -62,6 +65,7 @@ impl<'a> Report<'a> {
         }
         lines.push(String::new());
         lines.extend(left_behind::lines(&self.left_behind));
+        lines.extend(self.protection.iter().flat_map(Protection::lines));
         let (reason, partitions) = (self.reason.unwrap_or_default(), last.map_or(0, |last| last.verified.partitions));
         lines.push(match self.result {
             Verdict::CutOver => format!(

@@ -144,7 +144,7 @@ async fn compare(link: &mut Link, of: &str, columns: &[String]) -> Result<u64> {
     if !differing.is_empty() {
         return Err(Error::corrupt(format!("{of} differs on the target in: {}", differing.join(", "))));
     }
-    target.first().and_then(|(_, rows)| rows.parse().ok()).ok_or_else(|| Error::bug("the row count is not a number"))
+    Ok(target.rows)
 }
 
 #[cfg(test)]
