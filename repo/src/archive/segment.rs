@@ -82,7 +82,7 @@ impl Segment {
 pub(crate) struct Segments {
     /// Those of one cluster are in the order of its log.
     pub(crate) readable: Vec<Segment>,
-    /// Folders without a readable record.
+    /// Segments without a readable record or marker.
     pub(crate) unreadable: BTreeSet<PackPrefix>,
     /// Whether the folder of rename markers exists.
     pub(crate) has_renames: bool,
@@ -190,7 +190,7 @@ impl Repository {
             || found.values().any(|one| one.head.is_promised)
             || ids.iter().any(|id| !found.contains_key(id));
         let markers = if may_have_markers { self.markers_beside(&found, has_cuts).await? } else { Markers::default() };
-        self.add_lost(&mut found, &markers).await?;
+        let mut unreadable = self.add_lost(&mut found, &markers).await?;
         self.unlink_cut(&mut found, &markers).await?;
         for (id, last) in
             Vec::from_iter(found.values().filter_map(Segment::previous).map(|link| (link.segment, link.number)))
@@ -203,7 +203,6 @@ impl Repository {
             one.marked_end = markers.end_of(*id);
             one.known_last = one.known_last.max(one.marked_end.filter(|_| !one.is_closed).unwrap_or(0));
         }
-        let mut unreadable = BTreeSet::new();
         for id in ids.into_iter().filter(|id| !found.contains_key(id)) {
             // A folder is empty while its first record is being written.
             if !self.list_small(&self.layout.segment(id)).await?.is_empty()
@@ -250,13 +249,23 @@ impl Repository {
     }
 
     /// Adds the segments of which only a marker is left, unless they are old enough to have expired. Release 0.3.0
-    /// prunes a segment without its marker.
-    async fn add_lost(&self, segments: &mut BTreeMap<PackPrefix, Segment>, markers: &Markers) -> Result<()> {
-        let absent = self.marker_paths(markers, |id| !segments.contains_key(id));
+    /// prunes a segment without its marker. Returns those that a later segment continues, and whose marker is damaged too.
+    async fn add_lost(
+        &self,
+        segments: &mut BTreeMap<PackPrefix, Segment>,
+        markers: &Markers,
+    ) -> Result<BTreeSet<PackPrefix>> {
+        let (absent, mut nameless) = (self.marker_paths(markers, |id| !segments.contains_key(id)), BTreeSet::new());
         if absent.is_empty() {
-            return Ok(());
+            return Ok(nameless);
         }
-        let described = concurrently(absent, |(id, path)| self.read_marker(id, path).boxed()).await?;
+        let described = concurrently(absent.clone(), |(id, path)| self.read_marker(id, path).boxed()).await?;
+        let known = BTreeSet::from_iter(described.iter().flatten().map(|one| one.segment.id));
+        let links = segments.values().filter_map(Segment::previous).map(|link| link.segment);
+        let continued = BTreeSet::from_iter(links.filter(|id| !segments.contains_key(id) && !known.contains(id)));
+        for (id, path) in absent {
+            nameless.extend((continued.contains(&id) && self.exists(&path).await?).then_some(id));
+        }
         let sources = BTreeSet::from_iter(described.iter().flatten().map(|one| one.segment.source()));
         let related = segments.values().filter(|one| sources.contains(&one.head.source()));
         let mut all = BTreeMap::from_iter(related.map(|one| (one.head.id, one.clone())));
@@ -284,7 +293,7 @@ impl Repository {
                 segments.extend(is_needed.then(|| (id, series[at].clone())));
             }
         }
-        Ok(())
+        Ok(nameless)
     }
 
     /// Starts a new timeline after each segment whose end has not been copied here. Otherwise it would count as damaged.

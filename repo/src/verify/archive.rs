@@ -60,8 +60,9 @@ impl Repository {
         for id in &segments.unreadable {
             if !self.was_pruned(*id, None).await? {
                 report.damaged_snapshots += 1;
-                let problem =
-                    "no record of this part of the archive is readable; put it back, or delete the folder".to_owned();
+                let problem = format!(
+                    "no record of this part of the archive is readable; put it back, or delete the folder and any marker named {id}*"
+                );
                 findings.extend(doubtful.contains(id).then(|| Finding {
                     object: self.layout.segment(*id),
                     problem,

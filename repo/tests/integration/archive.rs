@@ -272,3 +272,22 @@ async fn a_lost_first_record_is_damage_and_costs_no_other_object() {
         assert!(!folder.exists());
     }
 }
+
+#[tokio::test]
+async fn a_lost_folder_is_damage_also_if_its_marker_is_unreadable() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, mut last) = write(dir.path()).await;
+    for number in 1..=3 {
+        last = add_segment(&repository, last, number, true).await;
+    }
+    let path = |name| dir.path().join("__coffer_repository_golden").join(name);
+    fs::rename(path("archive/0000000000000001"), dir.path().join("away")).unwrap();
+    fs::write(path("__coffer_repository_.promised/0000000000000001"), "{").unwrap();
+    let request = Request { scope: Scope::Repository, depth: Depth::Full, selection: Selection::All };
+    for _ in 0..2 {
+        assert_eq!(repository.verify_and_record(&request, &()).await.unwrap().damaged_objects, 1);
+        repository.prune(&Remover::default(), false).await.unwrap();
+    }
+    fs::rename(dir.path().join("away"), path("archive/0000000000000001")).unwrap();
+    assert_eq!(tablets(&repository, 90).await, [(103, 9, 3)]);
+}
