@@ -5,7 +5,7 @@ use super::side::Cluster;
 use crate::screen;
 use coffer_stdx::Result;
 
-/// Copies the accounts, and returns a message for each one that was not copied.
+/// Copies the accounts, and returns a message for each one that was not copied, or that one of the target's hides.
 pub(super) async fn copy(
     source: &mut Cluster,
     target: &mut Cluster,
@@ -29,7 +29,7 @@ pub(super) async fn copy(
     let not_copied = rows.iter().filter_map(|row| {
         let why = match row.get("Action") {
             "KEEP" => "the target keeps its own, which has another password or other privileges",
-            "SKIP" => row.get("Detail"),
+            "SKIP" | "WARNING" => row.get("Detail"),
             _ => return None,
         };
         Some(format!("{} {}: {why}", row.get("Type").to_ascii_lowercase(), row.get("Name")))

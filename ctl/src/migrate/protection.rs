@@ -14,8 +14,8 @@ const ALL: &str = "*";
 /// The statements come from SHOW CREATE, which masks secrets.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Protection {
-    /// Whether an active schedule of the target covers the whole database; `None` if that could not be read.
-    is_scheduled: Option<bool>,
+    /// Whether the target has a backup, and an active schedule for the whole database; `None` if that could not be read.
+    is_protected: Option<bool>,
     error: Option<String>,
     on_target: Vec<String>,
     /// These retire the schedules of this database.
@@ -69,7 +69,9 @@ impl Definitions {
 
 async fn show_create(cluster: &mut Cluster, kind: &str, name: &str) -> Result<String> {
     let rows = cluster.query(&format!("SHOW CREATE {kind} {}", quote_identifier(name))).await?;
-    rows.first().map(|row| row.get("CreateStmt").to_owned()).ok_or_else(|| Error::bug("SHOW CREATE returned no row"))
+    rows.first()
+        .map(|row| row.get("CreateStmt").trim_end_matches(';').to_owned())
+        .ok_or_else(|| Error::bug("SHOW CREATE returned no row"))
 }
 
 /// The two ways in which a schedule's statement names a repository.
@@ -84,31 +86,32 @@ impl Protection {
         match found.read(source, target, request).await {
             Ok(()) => found,
             Err(error) => {
-                Protection { is_scheduled: found.is_scheduled, error: Some(error.to_string()), ..Protection::default() }
+                Protection { is_protected: found.is_protected, error: Some(error.to_string()), ..Protection::default() }
             }
         }
     }
 
     async fn read(&mut self, source: &mut Cluster, target: &mut Cluster, request: &Request) -> Result<()> {
         let there = Definitions::read(target, &request.database).await?;
-        let is_scheduled = *self.is_scheduled.insert(there.whole().any(|row| row.get("State") == "ACTIVE"));
+        let own = there.whole().max_by_key(|row| row.get("State") == "ACTIVE");
+        let is_active = own.is_some_and(|row| row.get("State") == "ACTIVE");
+        let is_protected = *self.is_protected.insert(is_active && has_backup(target, &request.database).await?);
         let mut here = Definitions::read(source, &request.database).await?;
         // With --tables, the other tables stay at the source.
         for (row, _) in here.covering.iter().filter(|_| request.tables.is_empty()) {
             let list = if row.get("Database") == ALL { &mut self.on_source_after_all } else { &mut self.on_source };
             list.push(format!("DROP BACKUP SCHEDULE {}", quote_identifier(row.get("Name"))));
         }
-        if is_scheduled {
+        if is_protected {
             return Ok(());
         }
-        if let Some(paused) = there.whole().next() {
-            self.on_target = Vec::from(
-                ["RESUME", "RUN"]
-                    .map(|verb| format!("{verb} BACKUP SCHEDULE {}", quote_identifier(paused.get("Name")))),
-            );
-            return Ok(());
+        if let Some(name) = own.map(|row| quote_identifier(row.get("Name"))) {
+            self.on_target.extend((!is_active).then(|| format!("RESUME BACKUP SCHEDULE {name}")));
+            self.on_target.push(format!("RUN BACKUP SCHEDULE {name}"));
         }
-        here.covering.retain(|(_, text)| there.covering.iter().all(|(_, other)| other != text));
+        // The first line has only names. The others have the tables, the timing and the properties.
+        here.covering
+            .retain(|(_, text)| there.covering.iter().all(|(_, other)| other.lines().skip(1).ne(text.lines().skip(1))));
         for (row, original) in &here.covering {
             let (old_name, name) =
                 (quote_identifier(row.get("Name")), quote_identifier(&there.free_name(row.get("Name"))));
@@ -132,10 +135,10 @@ impl Protection {
 
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.is_scheduled == Some(false) {
-            let advice = if self.on_target.is_empty() { " Create one there with CREATE BACKUP SCHEDULE." } else { "" };
+        if self.is_protected == Some(false) {
+            let advice = if self.on_target.is_empty() { " Create a schedule with CREATE BACKUP SCHEDULE." } else { "" };
             lines.push(format!(
-                "The target is UNPROTECTED: no active schedule backs up the whole database there.{advice}"
+                "The target is UNPROTECTED: the database has no backup or no active schedule there.{advice}"
             ));
         }
         lines.extend(self.error.iter().map(|error| format!("The backup schedules could not be checked: {error}")));
@@ -159,4 +162,9 @@ async fn make_writable(target: &mut Cluster, repository: &Row) -> Result<Vec<Str
     let name = repository.get("RepoName");
     let create = show_create(target, "REPOSITORY FOR", name).await?.replacen("CREATE READ ONLY", "CREATE", 1);
     Ok(vec![format!("DROP REPOSITORY {}", quote_identifier(name)), create])
+}
+
+async fn has_backup(target: &mut Cluster, database: &str) -> Result<bool> {
+    let rows = target.query("SHOW PROC '/protection'").await?;
+    Ok(rows.iter().any(|row| row.get("DbName") == database && !row.get("Cause").contains("UNPROTECTED")))
 }

@@ -225,8 +225,10 @@ impl Content {
             // Leave root's `copied_from` unset: root cannot be dropped and is never synced with another cluster's root.
             let user = &User { copied_from: origin(&user.copied_from).filter(|_| !name.is_root()), ..user.clone() };
             let options = options_for(existing.and_then(|old| old.copied_from.as_deref()));
-            let is_new_copy = existing.is_none() && !options.overwrite;
-            if let Some(own) = source.filter(|_| is_new_copy).and_then(|source| shadowed(state, &name, source)) {
+            let namesakes = source.map(|source| own_namesakes(state, &name, source)).unwrap_or_default();
+            if let Some(own) =
+                namesakes.iter().find(|own| name.shadows(own) && existing.is_none() && !options.overwrite)
+            {
                 let detail = format!(
                     "it would take over logins of the existing account {own}; create it by hand if you want that"
                 );
@@ -244,16 +246,20 @@ impl Content {
                 _ => {}
             }
             plan.note("USER", &name.to_string(), action, detail);
+            if let Some(own) = namesakes.iter().find(|own| own.shadows(&name) && !self.users.contains_key(&own.key())) {
+                let detail = format!("its clients that match the existing account {own} log in as that one");
+                plan.note("USER", &name.to_string(), "WARNING", &detail);
+            }
         }
         plan
     }
 }
 
-/// An account that is no copy from cluster `source`, and some of whose clients would log in as `new` instead.
-fn shadowed(state: &State, new: &AccountName, source: &str) -> Option<AccountName> {
-    let namesakes = state.users.range(new.user.clone()..).take_while(|(key, _)| key.starts_with(&new.user));
-    let own = namesakes.filter(|(_, user)| user.copied_from.as_deref() != Some(source));
-    own.map(|(key, _)| AccountName::from_key(key)).find(|own| new.shadows(own))
+/// The accounts with the user name of `new` that are no copies from cluster `source`.
+fn own_namesakes(state: &State, new: &AccountName, source: &str) -> Vec<AccountName> {
+    let near = state.users.range(new.user.clone()..).take_while(|(key, _)| key.starts_with(&new.user));
+    let own = near.filter(|(_, user)| user.copied_from.as_deref() != Some(source));
+    own.map(|(key, _)| AccountName::from_key(key)).filter(|own| own.user == new.user).collect()
 }
 
 /// The action for a user or role. `is_equal` is `None` if none of that name exists.

@@ -106,3 +106,19 @@ async fn tables_are_compared_whatever_their_columns_are_named() -> Outcome {
     assert!(pair.run(&["--cutover"], 0).await?.contains("CUT OVER"));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_has_not_run_protects_nothing_and_an_account_that_cannot_log_in_is_named() -> Outcome {
+    let pair = Pair::local().await?;
+    let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
+    source.run("CREATE BACKUP SCHEDULE daily FOR DATABASE shop TO r EVERY 1 DAY").await?;
+    source.run("CREATE USER etl").await?;
+    target.run("CREATE USER 'etl'@'127.%'").await?;
+    target.run(&attach("", "own", &pair.location("own"))).await?;
+    target.run("CREATE BACKUP SCHEDULE weekly FOR ALL DATABASES TO own EVERY 1 WEEK").await?;
+    let said = pair.run(&["--accounts"], 0).await?;
+    for part in ["UNPROTECTED", "RUN BACKUP SCHEDULE `weekly`;", "CREATE BACKUP SCHEDULE `daily`", "'etl'@'127.%'"] {
+        assert!(said.contains(part) && !said.contains(";;"), "{part}: {said}");
+    }
+    Ok(())
+}
