@@ -196,13 +196,16 @@ class Measurement:
             passed.update(self.schedule.checks("RESTORE"))
             return str(activity)
 
+        # Each ALTER starts retention passes, which must not count.
+        self.schedule.alter({"drill_every": "1 SECOND"})
+        self.cluster.wait_for("retention", lambda: poll() != "EXPIRING")
         with self.phase(self.cluster, "drills") as work:
-            begun = time.monotonic()
-            self.schedule.alter({"drill_every": "1 SECOND"})
-            self.cluster.wait_for("the drills", lambda: poll() and len(passed) >= self.args.drills)
-            self.schedule.alter({"drill_every": CHECKS["drill_every"]})
-            self.cluster.wait_for("the last drill", lambda: poll() == "IDLE")
-            work.drills, each_s = len(passed), (time.monotonic() - begun) / len(passed)
+            begun, earlier = time.monotonic(), len(passed)
+            self.cluster.wait_for("the drills", lambda: poll() and len(passed) >= earlier + self.args.drills)
+            work.drills = len(passed) - earlier
+            each_s = (time.monotonic() - begun) / work.drills
+        self.schedule.alter({"drill_every": CHECKS["drill_every"]})
+        self.cluster.wait_for("the last drill", lambda: poll() == "IDLE")
         report.figure("drills, each", f"{work.counts.total() / work.drills:.0f} requests, {each_s:.1f} s (mean of {work.drills})")
         report.at_most("drills, hours for those of a day", each_s * len(ROOTS) * self.shape.databases / bill.HOUR_S, 24, digits=2)
         if self.work.keys() >= set(bill.PHASES):
