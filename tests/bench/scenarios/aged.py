@@ -196,7 +196,7 @@ class Measurement:
             passed.update(self.schedule.checks("RESTORE"))
             return str(activity)
 
-        # Each ALTER starts retention passes, which must not count.
+        # Each ALTER starts a retention pass in the copy, which must not count.
         self.schedule.alter({"drill_every": "1 SECOND"})
         self.cluster.wait_for("retention", lambda: poll() != "EXPIRING")
         with self.phase(self.cluster, "drills") as work:

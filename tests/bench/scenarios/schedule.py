@@ -65,7 +65,7 @@ class Schedule:
         return {"verify_every": f"{int(elapsed_s * RUNS_PER_PASS)} SECOND"}
 
     def prepare_run(self, ahead_s: float = 0) -> None:
-        """Sets the share of a later run, and waits for the retention passes that any ALTER starts."""
+        """Sets the share of a later run, and waits for the retention pass that any ALTER starts in the copy."""
         self.alter(self.hourly_share(ahead_s + self.quiet_s))
         self.cluster.wait_for("retention", lambda: self.status()["Activity"] == "IDLE")
 
