@@ -190,7 +190,10 @@ impl<'a> Series<'a> {
         let has_recent_base = earlier.any(|base| is_stored(base) && age_ms(&segments[base..=at]) < *shortest_ms);
         let has_damage =
             model.database_of(&snapshot.label).is_some_and(|db| model.damage_of_points(repository, db, 0).is_some());
-        has_damage || !(is_replaced || is_inside && has_recent_base)
+        // If the answer to its write was lost, the cluster still takes the last segment to be on its way.
+        let written_ms = segments[at].object.written_ms;
+        let may_be_pending = at + 1 == segments.len() && model.storms.disturbed(written_ms, written_ms);
+        has_damage || may_be_pending || !(is_replaced || is_inside && has_recent_base)
     }
 
     /// The skipped time that may still be in doubt. A promised period does not count it (`docs/design/clock.md`).
