@@ -2,7 +2,7 @@
 //!
 //! A *cut marker* says that a copy may not have brought the end of a segment. An *end marker* names a record that the
 //! repository has had. With both, and an end at 7, a missing record 8 is a gap in the archive, but a missing record 7 is damage.
-//! A *promise marker* names a segment that an explicit `continuous_retention` covers, so that the loss of its folder is damage.
+//! A *promise marker* names a segment that has been stored and not pruned, so that the loss of its folder is damage.
 
 use crate::format::info::to_json;
 use crate::format::layout::PackPrefix;
@@ -76,8 +76,8 @@ impl Repository {
     }
 
     /// Call this after the record is written. If a crash comes between the two, the next prune writes the marker.
-    pub(crate) async fn mark_if_promised(&self, record: &Record) -> Result<()> {
-        if record.number > 0 || !record.segment.is_promised {
+    pub(crate) async fn mark_if_first(&self, record: &Record) -> Result<()> {
+        if record.number > 0 {
             return Ok(());
         }
         let content = Described { segment: record.segment.clone(), previous: record.previous };

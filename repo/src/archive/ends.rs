@@ -11,7 +11,6 @@ use crate::repository::objects::concurrently;
 use crate::repository::shelf::Source;
 use coffer_stdx::Result;
 use futures::FutureExt;
-use std::collections::BTreeSet;
 
 /// Maximum promise markers that one prune adds, newest first. Release 0.3.0 wrote none.
 const MAX_ADDED_MARKERS: usize = 1_024;
@@ -73,23 +72,18 @@ impl Repository {
 
     /// Writes the promise markers that are missing. A prune goes on without them, because the storage may be full.
     pub(crate) async fn add_promise_markers(&self, segments: &Segments) {
-        let series =
-            segments.by_schedule().filter(|series| series.last().is_some_and(|newest| newest.head.is_promised));
-        let covered = BTreeSet::from_iter(series.flatten().map(|one| one.head.id));
-        let promised = segments
+        let unmarked = segments
             .readable
             .iter()
             .rev()
-            .filter(|one| one.head.is_promised || covered.contains(&one.head.id))
-            .map(|one| one.head.id);
-        let unmarked = promised
+            .map(|one| one.head.id)
             .filter(|id| segments.markers.promised.as_ref().is_some_and(|all| !all.contains(id)))
             .take(MAX_ADDED_MARKERS)
             .collect();
         if let Err(error) =
             concurrently(unmarked, |id| self.describe_at(id, self.layout.promise_marker(id)).boxed()).await
         {
-            tracing::warn!(%error, "cannot record which segments are promised");
+            tracing::warn!(%error, "cannot record which segments the archive has");
         }
     }
 

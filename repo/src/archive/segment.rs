@@ -129,11 +129,10 @@ impl Segments {
 
     /// The segments that `is_root` accepts, and all that follow them in a timeline.
     pub(crate) fn reachable(&self, is_root: impl Fn(&Segment) -> bool) -> BTreeSet<PackPrefix> {
-        let mut found = BTreeSet::new();
+        let (mut found, mut latest) = (BTreeSet::new(), BTreeMap::new());
         for segment in &self.readable {
-            let before =
-                || self.series_of(&segment.head).map(|one| one.head.id).take_while(|id| *id != segment.head.id).last();
-            let previous = if segment.has_lost_link { before() } else { segment.previous().map(|link| link.segment) };
+            let before = latest.insert((segment.head.source(), &segment.head.schedule_id), segment.head.id);
+            let previous = if segment.has_lost_link { before } else { segment.previous().map(|link| link.segment) };
             if is_root(segment) || previous.is_some_and(|id| found.contains(&id)) {
                 found.insert(segment.head.id);
             }
@@ -185,10 +184,7 @@ impl Repository {
         let has = |path: String| folders.iter().any(|entry| entry.path() == path);
         let has_cuts = has(self.layout.cuts());
         // If all folders are lost, a verification finds their markers, and its results create folders without a head.
-        let may_have_markers = has_cuts
-            || source <= Source::Known
-            || found.values().any(|one| one.head.is_promised)
-            || ids.iter().any(|id| !found.contains_key(id));
+        let may_have_markers = has_cuts || source <= Source::Known || !ids.is_empty();
         let markers = if may_have_markers { self.markers_beside(&found, has_cuts).await? } else { Markers::default() };
         let mut unreadable = self.add_lost(&mut found, &markers).await?;
         self.unlink_cut(&mut found, &markers).await?;

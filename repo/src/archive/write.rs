@@ -30,7 +30,7 @@ impl Repository {
         };
         self.remember_head(&stored);
         self.lock_record(&path, packs(&stored)?).await?;
-        self.mark_if_promised(&stored).await?;
+        self.mark_if_first(&stored).await?;
         Ok((stored, link))
     }
 

@@ -157,7 +157,7 @@ impl<'a> SegmentCopy<'a> {
                 done.records += u64::from(self.write(&read).await?);
                 self.target.lock_record(&self.target.layout.record(self.id, read.link.number), packs).await?;
                 self.target.remember_head(&read.record);
-                self.target.mark_if_promised(&read.record).await?;
+                self.target.mark_if_first(&read.record).await?;
             }
             self.reached = Some(read.link);
         }

@@ -274,20 +274,43 @@ async fn a_lost_first_record_is_damage_and_costs_no_other_object() {
 }
 
 #[tokio::test]
-async fn a_lost_folder_is_damage_also_if_its_marker_is_unreadable() {
+async fn a_lost_folder_is_damage_and_costs_no_other_object() {
+    for (is_promised, has_bad_marker) in [(false, false), (false, true), (true, false), (true, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (repository, mut last) = write(dir.path()).await;
+        for number in 1..=3 {
+            last = add_segment(&repository, last, number, is_promised).await;
+        }
+        let path = |name| dir.path().join("__coffer_repository_golden").join(name);
+        fs::rename(path("archive/0000000000000001"), dir.path().join("away")).unwrap();
+        if has_bad_marker {
+            fs::write(path("__coffer_repository_.promised/0000000000000001"), "{").unwrap();
+        }
+        let request = Request { scope: Scope::Repository, depth: Depth::Full, selection: Selection::All };
+        for _ in 0..2 {
+            assert_eq!(repository.verify_and_record(&request, &()).await.unwrap().damaged_objects, 1);
+            repository.prune(&Remover::default(), false).await.unwrap();
+        }
+        fs::create_dir_all(path("archive/0000000000000001")).unwrap();
+        fs::rename(dir.path().join("away/records"), path("archive/0000000000000001/records")).unwrap();
+        assert_eq!(repository.verify_and_record(&request, &()).await.unwrap().damaged_objects, 0);
+        assert_eq!(tablets(&repository, 90).await, [(103, 9, 3)]);
+    }
+}
+
+#[tokio::test]
+async fn the_markers_that_an_older_release_leaves_after_a_drop_are_no_damage_and_are_erased() {
     let dir = tempfile::tempdir().unwrap();
-    let (repository, mut last) = write(dir.path()).await;
-    for number in 1..=3 {
-        last = add_segment(&repository, last, number, true).await;
+    let (repository, last) = write(dir.path()).await;
+    add_segment(&repository, last, 1, false).await;
+    let path = |name: &str| dir.path().join("__coffer_repository_golden").join(name);
+    for folder in ["archive", &format!("__ss_{}", sample::id().label())] {
+        fs::remove_dir_all(path(folder)).unwrap();
     }
-    let path = |name| dir.path().join("__coffer_repository_golden").join(name);
-    fs::rename(path("archive/0000000000000001"), dir.path().join("away")).unwrap();
-    fs::write(path("__coffer_repository_.promised/0000000000000001"), "{").unwrap();
+    let markers = || fs::read_dir(path("__coffer_repository_.promised")).into_iter().flatten().count();
+    assert_eq!(markers(), 2);
     let request = Request { scope: Scope::Repository, depth: Depth::Full, selection: Selection::All };
-    for _ in 0..2 {
-        assert_eq!(repository.verify_and_record(&request, &()).await.unwrap().damaged_objects, 1);
-        repository.prune(&Remover::default(), false).await.unwrap();
-    }
-    fs::rename(dir.path().join("away"), path("archive/0000000000000001")).unwrap();
-    assert_eq!(tablets(&repository, 90).await, [(103, 9, 3)]);
+    assert_eq!(repository.verify_and_record(&request, &()).await.unwrap().damaged_objects, 0);
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert_eq!(markers(), 0);
 }

@@ -121,6 +121,9 @@ async fn copied_back_without_end(dir: &Path, part: &str) -> Repository {
     let next = head("0123456789abcdef", SnapshotId::new("next", "2022-04-08-15-52-30").unwrap(), START + 100);
     first.append_record(Record::after(Some(end), next)).await.unwrap();
     std::fs::remove_dir_all(folder).unwrap();
+    // A prune deletes the marker too.
+    std::fs::remove_file(dir.join("__coffer_repository_golden/__coffer_repository_.promised").join(sample::PREFIX))
+        .unwrap();
     assert_eq!(copy(&second, &first, None).await.unwrap().error(), None);
     first
 }
@@ -306,7 +309,7 @@ async fn an_end_marker_goes_when_retention_would_not_have_kept_its_absent_segmen
 }
 
 #[tokio::test]
-async fn a_verification_warns_of_a_segment_that_is_gone_from_the_middle_of_a_timeline() {
+async fn a_verification_warns_of_a_segment_that_is_gone_with_its_marker() {
     let dir = tempfile::tempdir().unwrap();
     let (repository, mut last) = write(dir.path()).await;
     let middle = records(dir.path())[0].ancestors().nth(3).unwrap().join("1".repeat(16));
@@ -316,6 +319,7 @@ async fn a_verification_warns_of_a_segment_that_is_gone_from_the_middle_of_a_tim
         last = repository.append_record(Record::after(Some(last), next)).await.unwrap().1;
     }
     assert!(repository.verify(&everything(), &()).await.unwrap().warnings.is_empty());
+    std::fs::remove_dir_all(middle.parent().unwrap().with_file_name("__coffer_repository_.promised")).unwrap();
     std::fs::remove_dir_all(middle).unwrap();
     let warnings = repository.verify(&everything(), &()).await.unwrap().warnings;
     assert!(warnings.concat().contains(&"1".repeat(16)), "{warnings:?}");
@@ -420,7 +424,7 @@ async fn the_verification_of_one_snapshot_finds_that_the_whole_archive_is_lost()
     std::fs::remove_dir_all(records(dirs[0].path())[0].ancestors().nth(3).unwrap()).unwrap();
     let mut request = everything();
     request.scope = Scope::Label { label: sample::id().label().to_owned(), timestamp: None };
-    assert_eq!(repository.verify(&request, &()).await.unwrap().damaged_objects, 5);
+    assert_eq!(repository.verify(&request, &()).await.unwrap().damaged_objects, 6);
 }
 
 #[tokio::test]
