@@ -217,12 +217,20 @@ impl Operator<'_> {
 
     /// Often gives a schedule an archive that outlasts its snapshots, and often holds one of those.
     pub(crate) async fn prepare_for_weeks(&self) -> Result<()> {
-        let Some(name) = self.any_schedule().await? else { return Ok(()) };
-        if !self.is_recommended && self.random.percent(60) {
+        let Some(mut name) = self.any_schedule().await? else { return Ok(()) };
+        let mut is_held = self.random.percent(50);
+        if !self.is_recommended && self.random.percent(80) {
             let mut changes = keep_properties("", [self.random.between(1, 2), 0, 0, 0, 0, 0]);
             changes.extend(properties(&[("continuous", "1 SECOND"), ("continuous_retention", "3 DAY")]));
             changes.extend(properties(&[("verify_every", self.random.one_of(["", "5 DAY"]))]));
-            self.set_policy(&name, changes).await?;
+            if self.random.percent(50) {
+                self.set_policy(&name, changes).await?;
+            } else {
+                // The first snapshot of a new schedule is the base of its archive.
+                self.tell_schedules("DROP", "").await?;
+                self.schedule("ALL DATABASES", self.any_repository(), "CRON '@daily'", changes).await?;
+                (name, is_held) = (self.any_schedule().await?.context("the new schedule is not listed")?, true);
+            }
             self.run_schedules().await?;
         }
         let prefix = format!("{name}_");
@@ -232,7 +240,7 @@ impl Operator<'_> {
             .iter()
             .rfind(|one| one.label.starts_with(&prefix) && one.is_whole() && !one.is_copy)
             .cloned();
-        match newest.filter(|_| self.random.percent(50)) {
+        match newest.filter(|_| is_held) {
             Some(snapshot) => super::tolerate(self.set_hold(&snapshot).await).map(drop),
             None => Ok(()),
         }
