@@ -15,14 +15,18 @@ const FILES: [&str; 12] = [
     "upkeep",
 ];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 19] = [
+const OPEN: [&str; 23] = [
+    "ArchiveContinued",
+    "ContinuedArchived",
     "CountRows",
     "DeletedRows",
     "DeletedRowsFound",
+    "FindReaders",
     "ListOrigins",
     "ListSetAside",
     "ManyPaths",
     "ReadSetAside",
+    "ReadersFound",
     "RebuildTablet",
     "RebuildTablets",
     "RowsCounted",

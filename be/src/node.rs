@@ -28,6 +28,7 @@ use arrow_flight::flight_service_server::FlightServiceServer;
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::agent_server::AgentServer;
+use coffer_proto::v1::continuations_server::ContinuationsServer;
 use coffer_proto::v1::copies_server::CopiesServer;
 use coffer_proto::v1::options_server::OptionsServer;
 use coffer_proto::v1::origins_server::OriginsServer;
@@ -199,7 +200,7 @@ struct GrpcServices {
 async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdown) -> Result<()> {
     let GrpcServices { agent, tablets, replicas, versions, origins, copies, upkeep, options, scans, streams } =
         services;
-    let limit = MAX_MESSAGE_BYTES;
+    let (limit, versions) = (MAX_MESSAGE_BYTES, Arc::new(versions));
     channel::server()
         .layer(secret::guard())
         .add_service(RecoveryServer::new(agent.recovery()).max_decoding_message_size(limit))
@@ -207,7 +208,11 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
         .add_service(TabletsServer::new(tablets).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(ReplicasServer::new(replicas).max_encoding_message_size(limit))
         .add_service(CopiesServer::new(copies).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
-        .add_service(VersionsServer::new(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
+        .add_service(
+            ContinuationsServer::from_arc(Arc::clone(&versions))
+                .max_decoding_message_size(channel::MAX_FILE_LIST_BYTES),
+        )
+        .add_service(VersionsServer::from_arc(versions).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(OriginsServer::new(origins).max_decoding_message_size(limit))
         .add_service(SetAsideRowsServer::new(SetAsideService(upkeep.store())).max_decoding_message_size(limit))
         .add_service(UpkeepServer::new(upkeep).max_decoding_message_size(limit))

@@ -177,6 +177,7 @@ async fn services(
         .layer(secret::guard())
         .add_service(coffer_fe_raft::service::service(context.meta.clone()))
         .add_service(forward::service(context.clone()))
+        .add_service(context.backends.queries().service(context.meta.clone()))
         .add_service(coffer_fe_backup::history::service(context.backup()))
         .add_service(load::service::service(context.loads.clone()))
         .add_service(load::automatic::service(context.loads.clone()))

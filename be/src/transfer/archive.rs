@@ -3,12 +3,14 @@
 //! A repeated request takes the files that this process has already stored from their packs. Packs that no record
 //! names stay until their segment is deleted.
 
+mod continued;
 mod sent;
 
 use crate::config::Config;
 use crate::sync;
 use crate::tablet::{Pin, TabletStore, meta, past};
 use crate::transfer::{blocking, open_known, source};
+use coffer_proto::v1::continuations_server::Continuations;
 use coffer_proto::v1::versions_server::Versions;
 use coffer_proto::{status, v1};
 use coffer_repo::body::{entries, packed_bytes};
@@ -18,7 +20,7 @@ use coffer_stdx::{ErrorKind, Result};
 use futures::future::{join_all, try_join_all};
 use prost::Message;
 use sent::{Location, Sent};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -53,6 +55,7 @@ type Locations = BTreeMap<Checksum, Location>;
 struct Pinned {
     tablets: Vec<(TabletRecord, Pin)>,
     failures: Vec<v1::TabletFailure>,
+    continued: Vec<u64>,
 }
 
 impl VersionsService {
@@ -61,19 +64,24 @@ impl VersionsService {
     }
 
     /// Files are checked as they are sent. Only if one fails are they checked first, to tell the tablets apart.
-    async fn upload(&self, work: v1::ArchiveVersions) -> Result<v1::VersionsArchived> {
-        match self.attempt(&work, false).await {
+    async fn upload(&self, work: v1::ArchiveVersions, archived: HashMap<u64, u64>) -> Result<v1::ContinuedArchived> {
+        match self.attempt(&work, archived.clone(), false).await {
             Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                self.attempt(&work, true).await
+                self.attempt(&work, archived, true).await
             }
             outcome => outcome,
         }
     }
 
-    async fn attempt(&self, work: &v1::ArchiveVersions, checks_first: bool) -> Result<v1::VersionsArchived> {
+    async fn attempt(
+        &self,
+        work: &v1::ArchiveVersions,
+        archived: HashMap<u64, u64>,
+        checks_first: bool,
+    ) -> Result<v1::ContinuedArchived> {
         let (store, spans) = (Arc::clone(&self.store), work.tablets.clone());
-        let Pinned { mut tablets, failures } =
-            blocking("archived versions", move || Ok(pin(&store, &spans, checks_first))).await?;
+        let Pinned { mut tablets, failures, continued } =
+            blocking("archived versions", move || Ok(pin(&store, &spans, &archived, checks_first))).await?;
         let (mut records, mut files) = (Vec::new(), Vec::new());
         for (tablet, pin) in &mut tablets {
             for file in tablet.rowsets.iter_mut().flat_map(|rowset| &mut rowset.files) {
@@ -95,10 +103,10 @@ impl VersionsService {
                 (record.pack, record.offset) = (location.pack.encode(), location.offset);
             }
         }
-        Ok(v1::VersionsArchived {
-            records: tablets.iter().map(|(tablet, _)| tablet.encode_to_vec().into()).collect(),
-            failures,
-        })
+        let records = tablets.iter().map(|(tablet, _)| tablet.encode_to_vec().into()).collect();
+        let mut reply = v1::ContinuedArchived::default();
+        (reply.archived, reply.continued) = (Some(v1::VersionsArchived { records, failures }), continued);
+        Ok(reply)
     }
 
     async fn store_files(&self, repository: &Repository, segment: PackPrefix, files: &[Upload]) -> Result<Locations> {
@@ -150,14 +158,18 @@ impl VersionsService {
     }
 }
 
-fn pin(store: &TabletStore, spans: &[v1::TabletSpan], checks_files: bool) -> Pinned {
-    let pin_one = |span: &v1::TabletSpan| {
-        let tablet = store.find(span.tablet_id)?;
-        let (meta, pin) = tablet.pin_commits(span.first, span.last, span.whole)?;
-        meta.files().filter(|_| checks_files).try_for_each(|file| tablet.verify(file))?;
-        Ok((source::plan(&meta, None)?, pin))
-    };
+fn pin(store: &TabletStore, spans: &[v1::TabletSpan], archived: &HashMap<u64, u64>, checks_files: bool) -> Pinned {
     let mut pinned = Pinned::default();
+    let mut pin_one = |span: &v1::TabletSpan| {
+        let tablet = store.find(span.tablet_id)?;
+        let (mut meta, pin) = tablet.pin_commits(span.first, span.last, span.whole)?;
+        let is_continued =
+            archived.get(&span.tablet_id).is_some_and(|version| continued::remove_up_to(&mut meta, *version));
+        meta.files().filter(|_| checks_files).try_for_each(|file| tablet.verify(file))?;
+        let record = source::plan(&meta, None)?;
+        pinned.continued.extend(is_continued.then_some(span.tablet_id));
+        Ok((record, pin))
+    };
     for span in spans {
         match pin_one(span) {
             Ok((record, _)) if record.rowsets.is_empty() && record.deletes.is_empty() => {}
@@ -173,7 +185,9 @@ fn pin(store: &TabletStore, spans: &[v1::TabletSpan], checks_files: bool) -> Pin
 #[tonic::async_trait]
 impl Versions for VersionsService {
     async fn archive(&self, request: Request<v1::ArchiveVersions>) -> Result<Response<v1::VersionsArchived>, Status> {
-        self.upload(request.into_inner()).await.map(Response::new).map_err(|error| status::to_status(&error))
+        let reply =
+            self.upload(request.into_inner(), HashMap::new()).await.map_err(|error| status::to_status(&error))?;
+        Ok(Response::new(reply.archived.unwrap_or_default()))
     }
 
     async fn describe(&self, request: Request<v1::DescribeTablet>) -> Result<Response<v1::TabletVersions>, Status> {
@@ -185,5 +199,14 @@ impl Versions for VersionsService {
             Ok(v1::TabletVersions { meta: meta.encode()?.into(), replaced: meta::encode(&replaced)?.into() })
         };
         blocking("describe a tablet", describe).await.map(Response::new).map_err(|error| status::to_status(&error))
+    }
+}
+
+#[tonic::async_trait]
+impl Continuations for VersionsService {
+    async fn archive(&self, request: Request<v1::ArchiveContinued>) -> Result<Response<v1::ContinuedArchived>, Status> {
+        let v1::ArchiveContinued { work, archived_versions, .. } = request.into_inner();
+        let reply = self.upload(work.unwrap_or_default(), archived_versions).await;
+        reply.map(Response::new).map_err(|error| status::to_status(&error))
     }
 }

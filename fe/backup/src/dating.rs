@@ -176,7 +176,7 @@ impl<'a> Dating<'a> {
         let wrong = if step.to_ms < step.from_ms {
             WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS)
         } else {
-            let backups = state.backup_history.values().flat_map(|history| history.in_repository(repository));
+            let backups = state.backup_history.keys().flat_map(|db| state.past_backups(*db, repository));
             let behind = backups.filter(|past| clock.ids_while_behind.contains(&past.job.0));
             let snapshots = behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect();
             WrongClock::Behind(clock.ids_while_behind.clone(), snapshots)

@@ -11,5 +11,6 @@ pub mod protection;
 pub mod rate_hours;
 pub mod replica;
 pub mod repositories;
+pub mod running_queries;
 pub mod segments;
 pub mod timeouts;

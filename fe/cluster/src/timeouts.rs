@@ -23,6 +23,8 @@ pub struct Timeouts {
     pub repository_ms: u64,
     /// How long a statement waits for one call through a broker.
     pub broker_call_ms: u32,
+    /// The least time for which a restore with `purge_replaced` keeps what it has replaced.
+    pub purge_after_ms: u64,
 }
 
 impl Default for Timeouts {
@@ -38,6 +40,7 @@ impl Timeouts {
         stall_ms: 30_000,
         repository_ms: 18_000,
         broker_call_ms: 12_000,
+        purge_after_ms: 60_000,
     };
 
     /// The timeouts of this process; the defaults if [`Timeouts::check`] fails.
@@ -66,6 +69,7 @@ impl Timeouts {
             stall_ms: read("COFFER_STALL_AFTER_MS")?.map_or(default.stall_ms, u64::from),
             repository_ms: read("COFFER_REPOSITORY_TIMEOUT_MS")?.map_or(default.repository_ms, u64::from),
             broker_call_ms: read("COFFER_BROKER_CALL_TIMEOUT_MS")?.unwrap_or(default.broker_call_ms),
+            purge_after_ms: read("COFFER_PURGE_AFTER_MS")?.map_or(default.purge_after_ms, u64::from),
         })
     }
 }

@@ -66,6 +66,8 @@ pub const LOSSES: u32 = 16;
 
 /// A schedule claims a global snapshot's label and sequence number before it writes it, and owns the copies that it gives up.
 pub const CLAIMS: u32 = 17;
+/// A migration's backups are marked, and the restore of a standby keeps what has not changed.
+pub const MIGRATIONS: u32 = 17;
 
 /// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {

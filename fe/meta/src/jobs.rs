@@ -1,6 +1,7 @@
 //! The records of backups, restores and verifications, for code that needs more than a
 //! [`JobSummary`](crate::job_summary::JobSummary). Each kind is stored in its own map of [`State`].
 
+use crate::catalog::database::STANDBY_OWNER;
 use crate::catalog::job::{BackupJob, BackupState, JobError, RestoreJob, RestoreState};
 use crate::catalog::map::Map;
 use crate::catalog::table::Table;
@@ -175,6 +176,15 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.works_in_repository(),
             JobRef::Restore(job) => !job.state.is_over(),
+            JobRef::Verify(_) => false,
+        }
+    }
+
+    /// Whether it is a migration's backup, or the restore of a standby.
+    pub(crate) fn is_for_migration(self) -> bool {
+        match self {
+            JobRef::Backup(job) => job.is_for_migration(),
+            JobRef::Restore(job) => job.properties.contains_key(STANDBY_OWNER),
             JobRef::Verify(_) => false,
         }
     }

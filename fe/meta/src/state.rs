@@ -2,7 +2,7 @@
 
 use crate::account::{Role, User};
 use crate::catalog::attachment::Attachment;
-use crate::catalog::backup_history::BackupHistory;
+use crate::catalog::backup_history::{BackupHistory, PastBackup};
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::extensions::Extensions;
@@ -147,6 +147,28 @@ impl State {
     pub fn lacks_backup(&self, repository: &Repository, db: DbId, label: &str, timestamp: &str) -> bool {
         self.backup_history.get(&db).is_some_and(|history| history.lacks(repository, label, timestamp))
             && !self.backups.values().any(|job| job.label == label && job.timestamp == timestamp)
+    }
+
+    /// The recent backups of a database that count as protection: all but those of migrations.
+    pub fn ordinary_backups(&self, db: DbId) -> Option<&BackupHistory> {
+        self.resilience.migrations.ordinary_backups.get(&db).or_else(|| self.backup_history.get(&db))
+    }
+
+    /// All recorded backups of a database in a repository, newest first, including those that passes have pushed out of
+    /// [`State::backup_history`].
+    pub fn past_backups(&self, db: DbId, repository: &Repository) -> Vec<PastBackup> {
+        let of = |histories: &Map<DbId, BackupHistory>| {
+            histories.get(&db).map(|one| one.in_repository(repository)).unwrap_or_default()
+        };
+        let (mut all, mut older) = (of(&self.backup_history), of(&self.resilience.migrations.ordinary_backups));
+        older.retain(|past| all.iter().all(|known| known.job != past.job));
+        all.extend(older.into_iter().map(|past| PastBackup { versions: Default::default(), ..past }));
+        all.sort_by_key(|past| std::cmp::Reverse(past.job));
+        all
+    }
+
+    pub(crate) fn backup_histories_mut(&mut self) -> impl Iterator<Item = &mut BackupHistory> {
+        self.backup_history.values_mut().chain(self.resilience.migrations.ordinary_backups.values_mut())
     }
 
     /// The snapshots that `schedule` owns; `None` before feature version 10.

@@ -7,18 +7,20 @@ use crate::worker::Workers;
 use crate::{Caller, Described, Executor, QueryStream, Request};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::running_queries::RunningQueries;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_mysql::Column;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt};
 use std::sync::Arc;
 
 /// Plans and runs queries. Cheap to clone.
 #[derive(Clone)]
 pub struct Engine {
     meta: Meta,
+    queries: RunningQueries,
     pub(super) runner: Runner,
 }
 
@@ -31,15 +33,24 @@ pub(super) enum Runner {
 impl Engine {
     /// An engine that runs queries in this process. `query_memory_mb` then bounds only sorts, joins and aggregates.
     pub fn new(meta: Meta, backends: Backends, config: &Config) -> Result<Engine> {
-        Engine::over(meta, Arc::new(Flight::new(Arc::new(backends))), config)
+        let queries = backends.queries().clone();
+        Ok(Engine { queries, ..Engine::over(meta, Arc::new(Flight::new(Arc::new(backends))), config)? })
     }
 
     pub fn with_workers(meta: Meta, backends: Backends, config: &Config) -> Result<Engine> {
-        Ok(Engine { meta, runner: Runner::Workers(Workers::new(Arc::new(backends), config)?) })
+        Ok(Engine {
+            meta,
+            queries: backends.queries().clone(),
+            runner: Runner::Workers(Workers::new(Arc::new(backends), config)?),
+        })
     }
 
     pub(super) fn over(meta: Meta, source: Arc<dyn Source>, config: &Config) -> Result<Engine> {
-        Ok(Engine { meta, runner: Runner::InProcess(Executor::new(source, config.query_memory_mb << 20)?) })
+        Ok(Engine {
+            meta,
+            queries: RunningQueries::default(),
+            runner: Runner::InProcess(Executor::new(source, config.query_memory_mb << 20)?),
+        })
     }
 
     /// Plans a statement and starts it. The returned stream yields its rows.
@@ -61,10 +72,18 @@ impl Engine {
 
     async fn run(&self, request: Request) -> Result<QueryStream> {
         let snapshot = self.snapshot(&request.caller);
-        match &self.runner {
-            Runner::InProcess(executor) => executor.query(request, snapshot).boxed().await,
-            Runner::Workers(workers) => workers.query(request, snapshot).await,
-        }
+        let running = self.queries.begin(&snapshot.state);
+        let mut stream = match &self.runner {
+            Runner::InProcess(executor) => executor.query(request, snapshot).boxed().await?,
+            Runner::Workers(workers) => workers.query(request, snapshot).await?,
+        };
+        stream.batches = stream
+            .batches
+            .inspect(move |_| {
+                let _until_dropped = &running;
+            })
+            .boxed();
+        Ok(stream)
     }
 
     /// The result columns of a query, without running it.

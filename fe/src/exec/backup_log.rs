@@ -11,7 +11,7 @@ use coffer_fe_sql::ast::{RowFilter, RowOperator};
 use std::ops::RangeInclusive;
 
 const TIME: &str = "Time";
-const COLUMNS: [&str; 15] = [
+const COLUMNS: [&str; 16] = [
     TIME,
     "Kind",
     "Outcome",
@@ -27,6 +27,7 @@ const COLUMNS: [&str; 15] = [
     "EntryId",
     "Stored",
     "Databases",
+    "Purpose",
 ];
 /// Maximum entries that the WHERE clause may select.
 const MAX_ROWS: usize = 100_000;
@@ -93,6 +94,7 @@ fn row(Logged { entry, cluster_id, is_stored, .. }: Logged) -> Vec<Option<String
         entry.id.to_string(),
         is_stored.to_string(),
         entry.databases.map(|all| serde_json::json!(all).to_string()).unwrap_or_default(),
+        if entry.for_migration { "MIGRATION" } else { "" }.to_owned(),
     ];
     cells.into_iter().map(Some).collect()
 }

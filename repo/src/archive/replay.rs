@@ -116,7 +116,12 @@ impl Replay {
     pub(super) fn derive(&mut self, origins: &BTreeMap<u64, Origin>) {
         let mut derived = Vec::new();
         for (id, origin) in origins {
-            let mut added = self.added.get(&origin.tablet).cloned().unwrap_or_default();
+            let source = if origin.is_erased {
+                self.added.remove(&origin.tablet)
+            } else {
+                self.added.get(&origin.tablet).cloned()
+            };
+            let mut added = source.unwrap_or_default();
             added.rowsets.retain(|rowset| rowset.end_version <= origin.version);
             added.deletes.retain(|delete| applies_at(delete, origin.version));
             self.roots.entry(*added.root.get_or_insert(origin.tablet)).or_default();

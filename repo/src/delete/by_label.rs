@@ -4,6 +4,7 @@
 //! still be writing it.
 
 use crate::format::layout::{SnapshotId, timestamp_text};
+use crate::format::summary::SnapshotSummary;
 use crate::points::{self, RecoveryPoint};
 use crate::protect::lease::Remover;
 use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
@@ -37,11 +38,11 @@ pub trait Dropper: Sync {
     /// Fails if one of its jobs uses the snapshot.
     fn check_unused(&self, id: &SnapshotId) -> Result<()>;
 
-    /// Logs the drop, and then runs `work`, which returns warnings. `database` is empty if it is unknown.
+    /// Logs the drop, and then runs `work`, which returns warnings. `summary` is `None` if the info is unreadable.
     fn logged<'a>(
         &'a self,
         id: &'a SnapshotId,
-        database: String,
+        summary: Option<&SnapshotSummary>,
         work: BoxFuture<'a, Result<Vec<String>>>,
     ) -> BoxFuture<'a, Result<Vec<String>>>;
 }
@@ -75,8 +76,8 @@ impl Repository {
         let before = self.ranges_of(&databases).boxed().await;
         let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
         for id in &plan.targets {
-            let database = summaries.iter().find(|one| one.id == *id).map(|one| one.database.clone());
-            let given = by.logged(id, database.unwrap_or_default(), self.drop_one(id, by).boxed()).await?;
+            let given =
+                by.logged(id, summaries.iter().find(|one| one.id == *id), self.drop_one(id, by).boxed()).await?;
             unexplained.extend(given.is_empty().then_some(id));
             warnings.extend(given);
         }

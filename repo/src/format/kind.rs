@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 pub const NATIVE_CLUSTER_PREFIX: &str = "native:";
 /// The entry of a snapshot's database properties that holds its [`LostPartitions`] as JSON.
 const LOST_PARTITIONS: &str = "_lost_partitions";
+/// The entry of a snapshot's database properties that marks it as a migration's.
+const FOR_MIGRATION: &str = "cofferctl.for_migration";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -57,6 +59,11 @@ impl SnapshotSummary {
     /// Whether this snapshot holds a backup of Doris or StarRocks.
     pub fn is_native(&self) -> bool {
         self.kind() == Kind::Native
+    }
+
+    /// Whether the snapshot was taken only to carry data to another cluster.
+    pub fn is_for_migration(&self) -> bool {
+        self.schedule.is_none() && self.database_properties.contains_key(FOR_MIGRATION)
     }
 
     /// The partitions that the backup left out because they had lost tablets.

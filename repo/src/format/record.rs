@@ -127,6 +127,9 @@ pub(crate) struct Origin {
     pub(crate) version: u64,
     /// Their files and DELETEs, as the writer counted them.
     pub(crate) items: u64,
+    /// Whether `tablet` has been erased, so that a reader can move its rowsets instead of copying them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_erased: bool,
 }
 
 /// Says that a tablet, at the version with which a change brings it, has the rows of another at that version.
@@ -197,6 +200,12 @@ impl Record {
             earlier_items: None,
             tablets: Vec::new(),
         }
+    }
+
+    /// Says that `tablet`, which the first change brings, starts with the rows of `replaced`, which that change erases at
+    /// `version`. The caller vouches for that.
+    pub fn continue_tablet(&mut self, tablet: u64, replaced: u64, version: u64) {
+        self.origins.insert(tablet, Origin { tablet: replaced, version, items: 0, is_erased: true });
     }
 
     /// The number of files and DELETEs.

@@ -146,3 +146,41 @@ async fn write_golden_files() {
     std::fs::create_dir(golden()).unwrap();
     check(&write(&golden()).await).await;
 }
+
+/// Replaces a copy of version 4 twice, as the passes of a standby do. Each replacement adds one DELETE.
+async fn write_continued(dir: &Path) -> Repository {
+    let (repository, last) = start(dir).await;
+    let mut copy = bringing(last, 40, 401, 4);
+    repository.add_origins(&mut copy, &[OriginClaim::copied(401, 103)]).await.unwrap();
+    let mut last = repository.append_record(copy).await.unwrap().1;
+    for (partition_id, tablet_id, version) in [(50, 501, 5), (60, 601, 6)] {
+        let mut next = bringing(last, partition_id, tablet_id, version);
+        next.changes[0].dropped = vec![partition_id - 10];
+        next.continue_tablet(tablet_id, tablet_id - 100, version - 1);
+        let deletes = vec![DeleteRecord { version, predicate: "{}".to_owned() }];
+        next.tablets.push(TabletRecord { tablet_id, table_id: 10, partition_id, deletes, ..TabletRecord::default() });
+        last = repository.append_record(next).await.unwrap().1;
+    }
+    repository
+}
+
+#[tokio::test]
+async fn a_tablet_continues_the_one_that_it_replaces_also_in_the_golden_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let stored = Repository::open(store(&golden().with_file_name("continued")), "golden").await.unwrap();
+    for repository in [write_continued(dir.path()).await, stored] {
+        for (records, id, deletes) in [(5, 501, vec![4, 5]), (6, 601, vec![4, 5, 6])] {
+            let [tablet] = <[_; 1]>::try_from(tablets(&repository, records).await).unwrap();
+            assert_eq!(Vec::from_iter(tablet.files().map(|file| &file.name)), ["103_0.parquet"]);
+            assert_eq!((tablet.tablet_id, Vec::from_iter(tablet.deletes.iter().map(|one| one.version))), (id, deletes));
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "writes the golden files"]
+async fn write_golden_continued() {
+    let dir = golden().with_file_name("continued");
+    std::fs::create_dir(&dir).unwrap();
+    assert_eq!(tablets(&write_continued(&dir).await, 6).await.len(), 1);
+}

@@ -3,9 +3,10 @@
 use crate::backup::snapshot::{partition_meta, table_meta, view_meta};
 use coffer_fe_cluster::segments;
 use coffer_fe_meta::catalog::archive::Archive;
-use coffer_fe_meta::catalog::database::{Database, portable};
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::history::{Entry, Journal, Previous};
 use coffer_fe_meta::catalog::map::Map;
+use coffer_fe_meta::catalog::migration::stored;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use coffer_fe_meta::state::State;
@@ -26,6 +27,8 @@ pub(super) struct Batch {
     pub(super) spans: BTreeMap<PartitionId, Span>,
     /// The tablets of whole partitions whose rows up to [`Span::first`] the segment already has.
     pub(super) present: BTreeSet<u64>,
+    /// For a tablet that a standby's pass has brought, the id and version of the one that it replaced.
+    pub(super) predecessors: BTreeMap<u64, (u64, u64)>,
 }
 
 /// The versions of a partition that a record covers; see `v1::TabletSpan`.
@@ -47,6 +50,7 @@ pub(super) fn next(state: &State, schedule: &Schedule, db: DbId, archive: &Archi
             record: Record::after(previous, head),
             spans: BTreeMap::new(),
             present: BTreeSet::new(),
+            predecessors: BTreeMap::new(),
         })
     };
     if let Some(anchor) = archive.due_anchor() {
@@ -136,12 +140,25 @@ impl Batch {
                     None => change.dropped.push(view.0),
                 },
                 Previous::Name(_) => change.database = Some(after.name.clone()),
-                Previous::Properties(_) => change.properties = Some(portable(&after.properties)),
+                Previous::Properties(_) => change.properties = Some(stored(&after.properties)),
                 _ => return Err(unknown()),
             }
         }
+        self.add_predecessors(entry);
         self.record.changes.push(change);
         Ok(())
+    }
+
+    fn add_predecessors(&mut self, entry: &Entry) {
+        let successors = BTreeMap::from_iter(entry.predecessors.iter().map(|(new, old)| (old, new)));
+        for previous in &entry.previous {
+            if let Previous::Partition { definition: Some(old), .. } = previous
+                && let Some(span) = successors.get(&old.id).and_then(|new| self.spans.get(new))
+            {
+                let pairs = span.tablets.iter().zip(&old.tablets);
+                self.predecessors.extend(pairs.map(|(new, replaced)| (new.id.0, (replaced.id.0, old.visible_version))));
+            }
+        }
     }
 
     fn span(&mut self, partition: &Partition) -> &mut Span {

@@ -141,7 +141,7 @@ async fn attempt(context: &Context, state: &State, repository: &Repository, mut 
     let backends: Vec<_> = state.backends.keys().copied().collect();
     context.backends.acquainted(&backends, context.config.heartbeat_timeout()).await;
     origins::find(context, state, &open, &mut batch).await?;
-    batch.record.tablets = upload::upload(context, state, repository, &batch).await?;
+    upload::upload(context, state, repository, &mut batch).await?;
     let (record, link) = within_more("the repository", RECORD_TIMEOUT, open.append_record(batch.record)).await?;
     locks::record_refusal(context, repository.id, DbId(record.segment.database_id), &open).await?;
     Ok(ArchiveStep::Stored {

@@ -26,7 +26,9 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Fills in `batch.present`. Fails only in an outage: in any other doubt, the partitions are uploaded.
 pub(super) async fn find(context: &Context, state: &State, repository: &Repository, batch: &mut Batch) -> Result<()> {
-    if state.rules < feature_version::RECOVERY_POINTS {
+    // What a pass brings comes from another cluster.
+    let is_pass = state.databases.get(&DbId(batch.record.segment.database_id)).is_some_and(|found| found.is_standby());
+    if state.rules < feature_version::RECOVERY_POINTS || is_pass || !batch.predecessors.is_empty() {
         return Ok(());
     }
     let tablets = describe(context, state, batch).await;

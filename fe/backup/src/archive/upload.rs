@@ -6,6 +6,7 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_proto::channel::MAX_FILE_LIST_BYTES;
 use coffer_proto::ids::BackendId;
+use coffer_proto::v1::continuations_client::ContinuationsClient;
 use coffer_proto::v1::versions_client::VersionsClient;
 use coffer_proto::{status, v1};
 use coffer_repo::TabletRecord;
@@ -31,14 +32,9 @@ impl Wanted {
     }
 }
 
-/// Returns the record's tablets. `Conflict` if no replica has some version any more.
-pub(super) async fn upload(
-    context: &Context,
-    state: &State,
-    repository: &Repository,
-    batch: &Batch,
-) -> Result<Vec<TabletRecord>> {
-    let (mut wanted, mut records, mut failed) = (wanted(context, state, batch), Vec::new(), BTreeMap::new());
+/// Adds the tablets to the record. `Conflict` if no replica has some version any more.
+pub(super) async fn upload(context: &Context, state: &State, repository: &Repository, batch: &mut Batch) -> Result<()> {
+    let (mut wanted, mut failed) = (wanted(context, state, batch), BTreeMap::new());
     while !wanted.is_empty() {
         let mut by_backend: BTreeMap<BackendId, Vec<Wanted>> = BTreeMap::new();
         for mut tablet in wanted.drain(..) {
@@ -51,9 +47,17 @@ pub(super) async fn upload(
             let request = request(context, state, repository, batch, *backend, spans);
             requests.push(async move { if let Some(error) = known { Err(error) } else { request.await } });
         }
-        for (reply, (backend, mut tablets)) in join_all(requests).await.into_iter().zip(by_backend) {
+        let replies = join_all(requests).await;
+        for (reply, (backend, mut tablets)) in replies.into_iter().zip(by_backend) {
             match reply {
-                Ok(reply) => records.extend(accept(reply, &mut tablets)?),
+                Ok((reply, continued)) => {
+                    batch.record.tablets.extend(accept(reply, &mut tablets)?);
+                    for (tablet, (replaced, version)) in
+                        continued.iter().filter_map(|id| batch.predecessors.get_key_value(id))
+                    {
+                        batch.record.continue_tablet(*tablet, *replaced, *version);
+                    }
+                }
                 Err(error) => {
                     tablets.iter_mut().for_each(|tablet| tablet.failed(&error, false));
                     failed.insert(backend, error);
@@ -62,7 +66,7 @@ pub(super) async fn upload(
             wanted.extend(tablets);
         }
     }
-    Ok(records)
+    Ok(())
 }
 
 fn wanted(context: &Context, state: &State, batch: &Batch) -> Vec<Wanted> {
@@ -115,6 +119,7 @@ fn accept(reply: v1::VersionsArchived, tablets: &mut Vec<Wanted>) -> Result<Vec<
     reply.records.into_iter().map(decode).collect()
 }
 
+/// Also returns the tablets whose records continue their predecessors.
 async fn request(
     context: &Context,
     state: &State,
@@ -122,7 +127,7 @@ async fn request(
     batch: &Batch,
     backend: BackendId,
     tablets: Vec<v1::TabletSpan>,
-) -> Result<v1::VersionsArchived> {
+) -> Result<(v1::VersionsArchived, Vec<u64>)> {
     let found = &state.backends[&backend];
     let storage = context.backends.storage_spec(state, repository, &found.host, backend.0)?;
     let work = v1::ArchiveVersions {
@@ -131,7 +136,21 @@ async fn request(
         segment: batch.record.segment.id.to_string(),
         tablets,
     };
-    let call =
-        async |channel| VersionsClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES).archive(work).await;
-    context.backends.call(found, call).await.map(tonic::Response::into_inner)
+    let mut request = v1::ArchiveContinued::default();
+    let archived = |span: &v1::TabletSpan| Some((span.tablet_id, batch.predecessors.get(&span.tablet_id)?.1));
+    request.archived_versions.extend(work.tablets.iter().filter_map(archived));
+    let call = async |channel: tonic::transport::Channel| {
+        if !request.archived_versions.is_empty() {
+            request.work = Some(work.clone());
+            let mut client = ContinuationsClient::new(channel.clone()).max_decoding_message_size(MAX_FILE_LIST_BYTES);
+            match client.archive(request).await.map(tonic::Response::into_inner) {
+                // A backend of release 0.3.0 uploads the whole tablets.
+                Err(status) if status.code() == tonic::Code::Unimplemented => {}
+                reply => return reply.map(|reply| (reply.archived.unwrap_or_default(), reply.continued)),
+            }
+        }
+        let reply = VersionsClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES).archive(work).await?;
+        Ok((reply.into_inner(), Vec::new()))
+    };
+    context.backends.call(found, call).await
 }

@@ -136,8 +136,8 @@ impl Base {
 
 impl Candidates {
     pub(crate) fn of(state: &State, job: &BackupJob) -> Candidates {
-        let known = state.backup_history.get(&job.db).zip(state.repositories.get(&job.repository));
-        let history = known.map(|(history, repository)| history.in_repository(repository)).unwrap_or_default();
+        let history =
+            state.repositories.get(&job.repository).map(|one| state.past_backups(job.db, one)).unwrap_or_default();
         let is_new = |restore: &&RestoreJob| {
             restore.db == job.db
                 && restore.state == RestoreState::Finished

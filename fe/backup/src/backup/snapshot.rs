@@ -4,8 +4,9 @@
 pub use crate::compat::in_snapshot::*;
 
 use crate::job::carried::is_uploaded;
-use coffer_fe_meta::catalog::database::{COUNTS_AS_WHOLE, LOST_PARTITIONS, portable};
+use coffer_fe_meta::catalog::database::{COUNTS_AS_WHOLE, LOST_PARTITIONS};
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
+use coffer_fe_meta::catalog::migration::{FOR_MIGRATION, stored};
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::catalog::view::View;
 use coffer_repo::{
@@ -124,12 +125,16 @@ pub(crate) fn origin(job: &BackupJob) -> Origin {
         .get(LOST_PARTITIONS)
         .filter(|_| job.partial)
         .map(|json| (LOST_PARTITIONS.to_owned(), json.clone()));
-    let whole = job.db_properties.get(COUNTS_AS_WHOLE).map(|value| (COUNTS_AS_WHOLE.to_owned(), value.clone()));
+    let marks = job
+        .db_properties
+        .clone()
+        .into_iter()
+        .filter(|(key, _)| [COUNTS_AS_WHOLE, FOR_MIGRATION].contains(&key.as_str()));
     Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,
         partial: job.partial,
-        database_properties: portable(&job.db_properties).into_iter().chain(lost).chain(whole).collect(),
+        database_properties: stored(&job.db_properties).into_iter().chain(lost).chain(marks).collect(),
         schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }

@@ -168,7 +168,7 @@ fn last_success<'a>(schedule: Option<&'a Schedule>, job: &BackupJob) -> Option<&
 /// The newest snapshot of the database by any schedule with this name, preferably of this cluster.
 async fn search(state: &State, open: &Repository, schedule: &str, job: &BackupJob) -> Result<Option<Earlier>> {
     // The history has the labels from before a rename.
-    let history = state.backup_history.get(&job.db).zip(state.repositories.get(&job.repository));
+    let history = state.ordinary_backups(job.db).zip(state.repositories.get(&job.repository));
     let history = history.map(|(history, repository)| history.in_repository(repository)).unwrap_or_default();
     let mut labels =
         BTreeSet::from_iter(open.labels_starting_with(&(label_part(schedule) + &label_part(&job.db_name))).await?);

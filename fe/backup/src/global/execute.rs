@@ -1,7 +1,7 @@
 //! BACKUP GLOBAL SNAPSHOT and RESTORE GLOBAL SNAPSHOT. They move little data, so they run to completion without a job.
 
 use super::{Change, Content, Options, Plan};
-use crate::backup::submit::properties::{lower_keys, none_left};
+use crate::backup::submit::properties::{lower_keys, none_left, take_purpose};
 use crate::context::Context;
 use crate::log;
 use crate::repository::weakening::locks;
@@ -13,21 +13,27 @@ use coffer_fe_meta::account::{Privilege, Who};
 use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::copy::GLOBAL_DB;
+use coffer_fe_meta::catalog::migration::FOR_MIGRATION;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{GlobalSnapshot, Properties};
 use coffer_repo::layout::timestamp_text;
-use coffer_repo::{NewGlobalSnapshot, Origin, ScheduleTag, SnapshotId};
+use coffer_repo::{NewGlobalSnapshot, Origin, SnapshotId};
 use coffer_stdx::time::now_ms;
 
 const REPOSITORY: &str = "the repository";
 
 /// BACKUP GLOBAL SNAPSHOT. Returns the warnings.
 pub async fn backup(context: &Context, statement: &GlobalSnapshot) -> Result<Vec<String>> {
-    none_left("global backup", &statement.properties)?;
+    let (mut left, mut origin) = (statement.properties.clone(), Origin::default());
+    if take_purpose(&mut left)? {
+        let epoch = context.meta.view(|state| state.recovery.epoch());
+        origin.database_properties.insert(FOR_MIGRATION.to_owned(), epoch.to_string());
+    }
+    none_left("global backup", &left)?;
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    if write(context, &record, &statement.label, None).await? {
+    if write(context, &record, &statement.label, origin).await? {
         return Ok(context.meta.view(|state| exposure::by_snapshot(state, &record)));
     }
     Ok(vec![format!(
@@ -38,23 +44,19 @@ pub async fn backup(context: &Context, statement: &GlobalSnapshot) -> Result<Vec
 }
 
 /// Writes a global snapshot. Returns whether the repository is encrypted; only then are credentials included.
-pub(crate) async fn write(
-    context: &Context,
-    record: &Repository,
-    label: &str,
-    schedule: Option<ScheduleTag>,
-) -> Result<bool> {
+pub(crate) async fn write(context: &Context, record: &Repository, label: &str, origin: Origin) -> Result<bool> {
     check_writable(record)?;
     context.meta.barrier().await?;
     let (state, backup_time_ms) = (context.meta.view(State::clone), now_ms());
     let mut entry = log::by_user(kind::BACKUP, &record.name);
     (entry.label, entry.detail) = (label.to_owned(), "A global snapshot".to_owned());
-    entry.schedule = schedule.as_ref().map(|tag| tag.name.clone()).unwrap_or_default();
+    entry.for_migration = origin.database_properties.contains_key(FOR_MIGRATION);
+    entry.schedule = origin.schedule.as_ref().map(|tag| tag.name.clone()).unwrap_or_default();
     let new = NewGlobalSnapshot {
         id: SnapshotId::new(label, &timestamp_text(backup_time_ms))?,
         backup_time_ms,
         cluster_id: state.cluster_id.clone(),
-        origin: Origin { repository_name: Some(record.name.clone()), schedule, ..Origin::default() },
+        origin: Origin { repository_name: Some(record.name.clone()), ..origin },
     };
     let is_encrypted = within(REPOSITORY, async {
         let open = context.open(record).await?;

@@ -7,8 +7,9 @@ use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE};
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::copy::COPY_TO;
-use coffer_fe_meta::catalog::database::{Database, portable};
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::RestoreState;
+use coffer_fe_meta::catalog::migration::stored;
 use coffer_fe_meta::catalog::schedule::{REPOSITORY, ScheduleSpec};
 use coffer_fe_meta::command::{AccountChange, GlobalRestore, NewRepository, RestoredSchedule};
 use coffer_fe_meta::error::Result;
@@ -139,7 +140,7 @@ impl Content {
         let saved = |db: &Database| SavedDatabase {
             id: db.id.0,
             name: db.name.clone(),
-            properties: portable(&db.properties),
+            properties: stored(&db.properties),
             // A database whose restore is running or has failed must not be recovered as empty.
             empty: !state.has_own_objects(db)
                 && state

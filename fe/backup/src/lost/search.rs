@@ -172,9 +172,7 @@ fn take_matches(
 }
 
 fn has_taken(state: &State, db: DbId, info: &SnapshotInfo) -> bool {
-    let history = state.backup_history.get(&db).into_iter();
-    let mut backups =
-        history.flat_map(|history| state.repositories.values().flat_map(|one| history.in_repository(one)));
+    let mut backups = state.repositories.values().flat_map(|one| state.past_backups(db, one));
     backups.any(|past| past.same_lineage && past.pack_prefix == info.pack_prefix && past.timestamp == info.timestamp)
 }
 

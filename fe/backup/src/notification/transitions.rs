@@ -88,7 +88,7 @@ impl Duty for Transitions {
 /// The databases whose newest backup job or scheduled run failed, which has been announced as `failed`.
 fn with_failure(state: &State) -> BTreeSet<DbId> {
     let mut failed = BTreeSet::new();
-    for job in state.backups.values() {
+    for job in state.backups.values().filter(|job| !job.is_for_migration()) {
         match state.job_activity(JobRef::Backup(job)) {
             Activity::Failed => drop(failed.insert(job.db)),
             Activity::Finished => drop(failed.remove(&job.db)),
@@ -145,7 +145,7 @@ fn problems(findings: &[(Cause, &str)], jobs: Jobs, before: &Problems) -> Proble
         let kind = match cause {
             Cause::Damaged | Cause::Unavailable | Cause::SetAside | Cause::Unlocked => EventKind::Damaged,
             Cause::Stalled => EventKind::Stalled,
-            Cause::Overdue => EventKind::Overdue,
+            Cause::Overdue | Cause::StandbyBehind => EventKind::Overdue,
             Cause::Failing | Cause::Unwritable if jobs.has_failed => EventKind::Failed,
             // Whether damage persists is unknown while the repository cannot be read.
             Cause::Unreadable if before.contains_key(&EventKind::Damaged) => EventKind::Damaged,

@@ -1,14 +1,16 @@
 //! Plans what RESTORE ALL DATABASES does with each database.
 
 use super::choose::{Cluster, Evidence};
+use super::role;
 use crate::context::Context;
 use crate::global::Change;
 use crate::repository::findings::Findings;
+use crate::restore::submit::load::{Loaded, load_from};
 use crate::restore::submit::point::{Found, Rules, Search};
-use crate::restore::submit::prepare::Loaded;
 use crate::restore::submit::request::RestoreRequest;
-use crate::restore::submit::{prepare, propose, shortfall};
-use coffer_fe_meta::catalog::database::COUNTS_AS_WHOLE;
+use crate::restore::submit::{propose, shortfall};
+use coffer_fe_meta::catalog::database::{COUNTS_AS_WHOLE, portable};
+use coffer_fe_meta::catalog::migration::recovered_role;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::number::DATABASE_EXISTS;
@@ -247,11 +249,17 @@ impl<'a> Source<'a> {
         if let Some(saved) =
             database.saved.filter(|saved| saved.empty && newest.as_ref().is_none_or(|one| one.at_ms() <= listed_ms))
         {
+            let role = role::later(self.search.listing, cluster, database, listed_ms).unwrap_or(&saved.properties);
             let step = state.find_database(name).is_none().then(|| {
-                Step::Create(Definition::CreateDatabase { name: name.clone(), properties: saved.properties.clone() })
+                let properties = portable(&saved.properties).into_iter().chain(recovered_role(role)).collect();
+                Step::Create(Definition::CreateDatabase { name: name.clone(), properties })
             });
             let action = if step.is_some() { "CREATE" } else { "UNCHANGED" };
-            let warnings = self.doubt_about_empty(name, newest.as_ref(), listed_ms)?.into_iter().collect();
+            let closed = role::warning(name, role)
+                .filter(|_| step.is_some())
+                .map(|text| change("WARNING", "DATABASE", name, text));
+            let warnings =
+                self.doubt_about_empty(name, newest.as_ref(), listed_ms)?.into_iter().chain(closed).collect();
             return Ok(Decision { step, warnings, ..Decision::nothing(action, "it was empty") });
         }
         let found = newest.ok_or_else(|| match cluster.left_behind.get(name) {
@@ -270,7 +278,11 @@ impl<'a> Source<'a> {
         )?;
         let at_ms = found.at_ms();
         let (open, request) = (self.search.listing.open.clone(), request.for_recovery(self.search.listing, found));
-        let loaded = prepare::load_from(open, &self.context.config, request, findings).await?;
+        let mut loaded = load_from(open, &self.context.config, request, findings).await?;
+        if let Some(later) = role::later(self.search.listing, cluster, database, at_ms) {
+            loaded.role.clone_from(later);
+        }
+        let closed = role::warning(name, &loaded.role).map(|text| change("WARNING", "DATABASE", name, text));
         let prepared = loaded.clone().plan(self.context)?;
         prepared.check()?;
         let new = prepared.new;
@@ -289,7 +301,7 @@ impl<'a> Source<'a> {
             action: "RESTORE",
             detail,
             step: Some(Step::Restore(Box::new(loaded))),
-            warnings: warnings.collect(),
+            warnings: warnings.chain(closed).collect(),
         })
     }
 }

@@ -5,6 +5,7 @@
 
 mod choose;
 mod databases;
+mod role;
 
 use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;

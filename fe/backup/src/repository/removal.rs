@@ -16,11 +16,12 @@ use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
-use coffer_repo::{DropPlan, Dropper, PruneReport, Remover, SnapshotId, layout};
+use coffer_repo::{DropPlan, Dropper, PruneReport, Remover, SnapshotId, SnapshotSummary, layout};
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long a deletion may go without an answer from the storage. Repeating the statement continues the work.
@@ -33,7 +34,13 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     check_writable(&repository)?;
     let (open, chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
-    let by = Statement { context, repository: &repository, open: &open, weakens: !chosen.are_unfinished };
+    let by = Statement {
+        context,
+        repository: &repository,
+        open: &open,
+        weakens: !chosen.are_unfinished,
+        may_be_base: AtomicBool::new(false),
+    };
     let removing = open.drop_planned(&chosen, &by).boxed();
     let late = || {
         let limit = REMOVE_TIMEOUT.as_secs();
@@ -42,6 +49,9 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
         ))
     };
     let dropped = coffer_stdx::progress::timeout(REMOVE_TIMEOUT, removing).await.ok_or_else(late)??;
+    if !by.may_be_base.into_inner() {
+        return Ok(dropped);
+    }
     let unchecked =
         |error| vec![format!("Cannot check that the archive is still restorable: {error}; run SHOW ARCHIVE")];
     let mut warnings = Box::pin(super::audit::audit(context, repository.id)).await.unwrap_or_else(unchecked);
@@ -115,6 +125,8 @@ struct Statement<'a> {
     repository: &'a Repository,
     open: &'a coffer_repo::Repository,
     weakens: bool,
+    /// Whether an archive may have started from one of the snapshots.
+    may_be_base: AtomicBool,
 }
 
 impl Dropper for Statement<'_> {
@@ -133,11 +145,14 @@ impl Dropper for Statement<'_> {
     fn logged<'a>(
         &'a self,
         id: &'a SnapshotId,
-        database: String,
+        summary: Option<&SnapshotSummary>,
         work: BoxFuture<'a, Result<Vec<String>>>,
     ) -> BoxFuture<'a, Result<Vec<String>>> {
         let mut entry = log::by_user(kind::DROP, &self.repository.name);
-        (entry.label, entry.database, entry.weakens) = (id.label().to_owned(), database, self.weakens);
+        entry.database = summary.map(|one| one.database.clone()).unwrap_or_default();
+        entry.for_migration = summary.is_some_and(SnapshotSummary::is_for_migration);
+        (entry.label, entry.weakens) = (id.label().to_owned(), self.weakens && !entry.for_migration);
+        self.may_be_base.fetch_or(!entry.for_migration, Ordering::Relaxed);
         log::deletion(self.context, self.repository.id, self.open, id, entry, work).boxed()
     }
 }

@@ -30,6 +30,8 @@ pub(crate) struct Restoring {
     /// The damage that fails the job, and the advice that [`ASSESS`] has found for it.
     damage: OnceLock<Error>,
     advice: OnceLock<String>,
+    /// Set once no query can read what the job erases.
+    unread: tokio::sync::OnceCell<()>,
 }
 
 fn is_downloading(id: JobId, state: &State) -> bool {
@@ -96,6 +98,7 @@ impl JobKind for Restoring {
             (Key::Activate(backend), _) => tasks::activate(job, backend, &task).await,
             (Key::Release(backend), _) => {
                 job.await_tasks(backend, &["prepare", "download", "activate"]).await;
+                self.unread.get_or_init(|| tasks::wait_for_readers(&job.context, job.id)).await;
                 tasks::purge(&job.context, job.id, backend).await?;
                 job.remove_files(backend).await
             }

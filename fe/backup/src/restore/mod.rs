@@ -37,8 +37,6 @@ use std::ops::ControlFlow;
 
 /// After this many failures of a download, the other replicas stop waiting for it and read the repository themselves.
 const READER_FAILURES: u32 = 3;
-/// How long after the job's end the `purged` tablets are kept, for queries that began before the catalog switch.
-const PURGE_AFTER_MS: u64 = 60_000;
 
 pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state.is_over() {
@@ -181,7 +179,7 @@ fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         return actions;
     }
     let clear = common::stop_tasks(memory, &mut actions);
-    let purge_at = on_leader_clock(job.times.finished, facts) + PURGE_AFTER_MS;
+    let purge_at = on_leader_clock(job.times.finished, facts) + memory.timeouts.purge_after_ms;
     if !job.purged.is_empty() && facts.now_ms < purge_at {
         actions.push(Action::WakeAt(purge_at));
         return actions;

@@ -16,6 +16,7 @@ use coffer_proto::v1::task_result::Output;
 use coffer_repo::SnapshotId;
 use coffer_stdx::{Error, Result};
 use coffer_table::schema::RestoreSchema;
+use std::collections::BTreeSet;
 
 /// State shared by the downloads of one restore under one leader.
 #[derive(Default)]
@@ -101,11 +102,21 @@ pub(crate) async fn prepare(runner: &JobContext, backend: BackendId, task: &Task
     runner.send(task.key, backend, format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
 }
 
-/// Erases the tablets that a restore with `purge_replaced` removed. Any that this misses belong to no table, so the
-/// backend later moves them to its trash.
+/// Waits for the queries that may read what a restore with `purge_replaced` removed.
+pub(crate) async fn wait_for_readers(context: &Context, job: JobId) {
+    let purged = context.meta.view(|state| state.restores.get(&job).map(|job| (job.db, job.purged.clone())));
+    if let Some((db, tables)) = purged.filter(|(_, tables)| !tables.is_empty()) {
+        context.backends.queries().wait_for_readers(&context.meta, db, &tables).await;
+    }
+}
+
+/// Erases the tablets that a restore with `purge_replaced` removed, unless an archive still needs them. Any that
+/// this misses belong to no table, so the backend later moves them to its trash.
 pub(crate) async fn purge(context: &Context, job: JobId, backend: BackendId) -> Result<()> {
     let tablet_ids: Vec<u64> = context.meta.view(|state| {
-        let tablets = state.restores.get(&job).into_iter().flat_map(|job| &job.purged).flat_map(Table::tablets);
+        let Some(job) = state.restores.get(&job).filter(|job| !job.purged.is_empty()) else { return Vec::new() };
+        let unarchived = BTreeSet::from_iter(state.unarchived_partitions().into_iter().map(|partition| partition.id));
+        let tablets = job.purged.iter().flat_map(Table::tablets).filter(|(of, _)| !unarchived.contains(&of.id));
         tablets.filter(|(_, tablet)| tablet.replicas.contains(&backend)).map(|(_, tablet)| tablet.id.0).collect()
     });
     if !tablet_ids.is_empty() {
@@ -136,7 +147,7 @@ fn is_own_backup(state: &State, job: &RestoreJob) -> bool {
     let Some((plan, repository)) = job.options.transfer.as_ref().zip(state.repositories.get(&job.repository)) else {
         return false;
     };
-    let mut backups = state.backup_history.values().flat_map(|history| history.in_repository(repository));
+    let mut backups = state.backup_history.keys().flat_map(|db| state.past_backups(*db, repository));
     backups.any(|past| past.same_lineage && past.pack_prefix == plan.pack_prefix && past.timestamp == job.timestamp)
 }
 
@@ -163,7 +174,10 @@ pub(crate) fn restore_tablets(
             Some(schema) => schema,
             None => {
                 // A table cannot be altered while it is being restored, so every task sees the same schema.
-                let existing = target.into.and_then(|into| state.databases.get(&job.db)?.tables.get(&into));
+                let existing = target
+                    .into
+                    .filter(|_| !job.options.mirror)
+                    .and_then(|into| state.databases.get(&job.db)?.tables.get(&into));
                 let schema = RestoreSchema::new(&target.table.schema, existing.map(|table| &table.schema));
                 let text = serde_json::to_string(&schema);
                 schemas[at].insert(text.map_err(|error| Error::bug(format!("write schema: {error}")))?)

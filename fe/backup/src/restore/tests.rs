@@ -10,6 +10,7 @@ use coffer_stdx::Error;
 use std::collections::BTreeSet;
 
 const PENDING_LOADS_TIMEOUT_MS: u64 = coffer_fe_cluster::timeouts::Timeouts::DEFAULT.settle_ms;
+const PURGE_AFTER_MS: u64 = coffer_fe_cluster::timeouts::Timeouts::DEFAULT.purge_after_ms;
 
 const STATES: [&str; 7] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"];
 

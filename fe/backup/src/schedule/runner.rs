@@ -88,7 +88,7 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
             context,
             state.repository(&statement::repository_name(&state, &schedule.spec))?,
             &label,
-            Some(tag),
+            coffer_repo::Origin { schedule: Some(tag), ..Default::default() },
         )
         .await?;
         return propose(context, task, done, now_ms()).await.map(|()| true);

@@ -91,6 +91,7 @@ pub(crate) fn request(
     }
     let options = Options::parse(&spec.properties)?;
     Ok(Some(BackupRequest {
+        is_for_migration: false,
         database: Some(database.to_owned()),
         label: label(&spec.name, database, now_ms, nonce),
         is_label_random: true,

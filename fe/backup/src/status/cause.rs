@@ -31,6 +31,8 @@ pub enum Cause {
     Unavailable,
     /// Acknowledged rows are on a backend, but in no table and no backup.
     SetAside,
+    /// The passes of a standby have stopped or are slow.
+    StandbyBehind,
 }
 
 impl Cause {
@@ -49,7 +51,13 @@ impl Cause {
     ];
 
     pub fn all() -> impl Iterator<Item = Cause> {
-        Cause::ALL.into_iter().chain([Cause::Clock, Cause::Unlocked, Cause::Unavailable, Cause::SetAside])
+        Cause::ALL.into_iter().chain([
+            Cause::Clock,
+            Cause::Unlocked,
+            Cause::Unavailable,
+            Cause::SetAside,
+            Cause::StandbyBehind,
+        ])
     }
 
     pub fn name(self) -> &'static str {
@@ -68,6 +76,7 @@ impl Cause {
             Cause::Unlocked => "UNLOCKED",
             Cause::Unavailable => "UNAVAILABLE",
             Cause::SetAside => "SET_ASIDE",
+            Cause::StandbyBehind => "STANDBY_BEHIND",
         }
     }
 }

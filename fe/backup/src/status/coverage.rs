@@ -9,7 +9,7 @@ use super::cause::Cause;
 use super::clock::{clock_steps, misdated_backup};
 use super::copies::CopyStatus;
 use super::unreadable::Unreadable;
-use super::{archive, copies, drills, global, lateness, lost, runs, set_aside};
+use super::{archive, copies, drills, global, lateness, lost, migration, runs, set_aside};
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::copy::COPY_TO;
@@ -76,6 +76,7 @@ pub struct Health {
     pub leaves_rows_out: bool,
     pub(crate) unreadable: Unreadable,
     pub(super) lost_tablets: u64,
+    pub(super) has_moved: bool,
 }
 
 impl Health {
@@ -110,7 +111,7 @@ pub(crate) struct Observed<'a> {
 
 /// A database's recorded backups in the registered repositories, even in one that was dropped and created again.
 fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = PastBackup> + use<'a> {
-    state.backup_history.get(&database.id).into_iter().flat_map(|history| {
+    state.ordinary_backups(database.id).into_iter().flat_map(|history| {
         state.repositories.values().flat_map(|repository| {
             history.in_repository(repository).into_iter().map(|past| PastBackup { repository: repository.id, ..past })
         })
@@ -121,7 +122,7 @@ fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = Pa
 pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
     let mut all: Vec<Candidate> = history(state, database).map(|past| Candidate::of(&past)).collect();
     // Add the finished jobs too, because Coffer 0.1.0 recorded its backups only in the job list.
-    let jobs = state.backups.values().filter(|job| job.db == database.id);
+    let jobs = state.backups.values().filter(|job| job.db == database.id && !job.is_for_migration());
     all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| Candidate {
         finished_ms: job.times.finished,
         repository: job.repository,
@@ -168,18 +169,7 @@ pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
     let Observed { newest, gone, lost_globals, faults, unreadable, now_ms } = observed;
     let (mut tables_left_out, mut former_name) = (0, None);
-    let mut findings: Vec<Finding> = halted_jobs(state, database).filter_map(|job| halt(&job)).collect();
-    findings.extend(failures(state, database));
-    findings.extend(schedules(state, database).filter_map(|schedule| {
-        let (cause, text) = archive::problem(state, schedule, database.id, now_ms)?;
-        Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
-    }));
-    findings.extend(lost::problem(state, database).map(|text| Finding::new(Status::Warning, Cause::Damaged, text)));
-    findings.extend(
-        set_aside::problems(state, database)
-            .into_iter()
-            .map(|text| Finding::new(Status::Warning, Cause::SetAside, text)),
-    );
+    let mut findings = problems_in_catalog(state, database, now_ms);
     findings.extend(unreadable.describe().map(|text| Finding::new(Status::Warning, Cause::Unavailable, text)));
     findings.extend(unreachable_repositories(state, database, faults));
     findings.extend(copies_and_drills(state, database, &gone, now_ms));
@@ -225,6 +215,17 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     if findings.iter().all(|finding| finding.cause != Some(Cause::Damaged)) && newest.is_some() {
         findings.extend(failed_verifications(state, database));
     }
+    let has_moved = database.has_moved() && !database.is_standby();
+    // The cluster that it has moved to backs it up.
+    if has_moved && schedules(state, database).all(|schedule| schedule.paused) {
+        findings.retain(|finding| !matches!(finding.cause, Some(Cause::Unprotected | Cause::Overdue)));
+    }
+    let mildest = if newest.is_some() { Status::Ok } else { Status::Empty };
+    findings.extend(
+        migration::findings(state, database, now_ms)
+            .into_iter()
+            .map(|one| Finding { status: one.status.min(mildest), ..one }),
+    );
     findings.sort();
     let is_copy_gone = copies(state, database).iter().any(|copy| gone.contains(copy));
     let statuses = schedules(state, database).filter_map(|one| copies::status(state, one, database.id, now_ms));
@@ -234,7 +235,34 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     let leaves_rows_out = tables_left_out > 0
         || summary.is_some_and(|summary| summary.partial || !summary.lost_partitions().is_empty())
         || findings.iter().any(|finding| finding.cause == Some(Cause::SetAside));
-    Health { findings, newest, copy, leaves_rows_out, former_name, archive_check_age: None, unreadable, lost_tablets }
+    Health {
+        findings,
+        newest,
+        copy,
+        leaves_rows_out,
+        former_name,
+        archive_check_age: None,
+        unreadable,
+        lost_tablets,
+        has_moved,
+    }
+}
+
+/// The problems that show without reading a repository.
+fn problems_in_catalog(state: &State, database: &Database, now_ms: u64) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = halted_jobs(state, database).filter_map(|job| halt(&job)).collect();
+    findings.extend(failures(state, database));
+    findings.extend(schedules(state, database).filter_map(|schedule| {
+        let (cause, text) = archive::problem(state, schedule, database.id, now_ms)?;
+        Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
+    }));
+    findings.extend(lost::problem(state, database).map(|text| Finding::new(Status::Warning, Cause::Damaged, text)));
+    findings.extend(
+        set_aside::problems(state, database)
+            .into_iter()
+            .map(|text| Finding::new(Status::Warning, Cause::SetAside, text)),
+    );
+    findings
 }
 
 fn failed_verifications(state: &State, database: &Database) -> Vec<Finding> {
@@ -353,7 +381,11 @@ fn failures(state: &State, database: &Database) -> Vec<Finding> {
         }
     }
     // A backup that merely gave way to a restore says nothing about the attempt before it.
-    let ended = state.backups.values().rev().filter(|job| job.db == database.id && job.state.is_over());
+    let ended = state
+        .backups
+        .values()
+        .rev()
+        .filter(|job| job.db == database.id && job.state.is_over() && !job.is_for_migration());
     let mut outcomes = ended.map(|job| (job, runs::cause_of_end(state, job)));
     if let Some((job, Some(cause))) = outcomes.find(|(job, cause)| job.error.is_none() || cause.is_some())
         && let Some(error) = &job.error

@@ -32,8 +32,9 @@ impl LastJobs {
 pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     let mut last: BTreeMap<DbId, LastJobs> = BTreeMap::new();
     // Start from the history, because failed jobs can push the last successful one out of the job list.
-    for (db, history) in &state.backup_history {
-        last.entry(*db).or_default().backed_up_ms = history.newest().map(|past| past.finished_ms);
+    for db in state.backup_history.keys() {
+        last.entry(*db).or_default().backed_up_ms =
+            state.ordinary_backups(*db).and_then(|history| Some(history.newest()?.finished_ms));
     }
     // Ids grow, so the newest job comes last.
     let gave_way_to_restore =
@@ -42,6 +43,7 @@ pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
         let Some(db) = job.database() else { continue };
         let last = last.entry(db).or_default();
         match job {
+            JobRef::Backup(job) if job.is_for_migration() => {}
             JobRef::Backup(job) => {
                 let finished = job.state == BackupState::Finished;
                 last.backup_cancelled = Some(!finished);

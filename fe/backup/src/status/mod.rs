@@ -13,6 +13,7 @@ pub(crate) mod last_jobs;
 mod lateness;
 mod locks;
 mod lost;
+pub mod migration;
 mod newest;
 pub mod runs;
 mod set_aside;

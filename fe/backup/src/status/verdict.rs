@@ -21,6 +21,8 @@ pub enum Verdict {
     /// Something needs a decision, but backups work.
     Check,
     Safe,
+    /// It was cut over, so the verdict of another cluster counts.
+    Moved,
     Empty,
 }
 
@@ -32,6 +34,7 @@ impl Verdict {
             Verdict::Unknown => "UNKNOWN",
             Verdict::Check => "CHECK",
             Verdict::Safe => "SAFE",
+            Verdict::Moved => "MOVED",
             Verdict::Empty => "EMPTY",
         }
     }
@@ -51,7 +54,9 @@ pub fn of(health: &Health) -> (Verdict, &'static str) {
         .copied()
         .map(of_cause)
         .min_by_key(|(verdict, _)| *verdict);
-    worst.unwrap_or((if health.status() == Status::Empty { Verdict::Empty } else { Verdict::Safe }, ""))
+    worst
+        .or(health.has_moved.then_some((Verdict::Moved, "")))
+        .unwrap_or((if health.status() == Status::Empty { Verdict::Empty } else { Verdict::Safe }, ""))
 }
 
 fn of_cause(cause: Cause) -> (Verdict, &'static str) {
@@ -77,6 +82,7 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
         Cause::Cancelled => (Check, "run the cancelled job again"),
         Cause::Incomplete => (Check, "take the backup that is missing"),
         Cause::Paused => (Check, "resume it when the reason for the pause is gone"),
+        Cause::StandbyBehind => (Check, "start cofferctl migrate --follow, or remove the cause that it prints"),
         Cause::Clock => (Check, "check the time on every frontend"),
     }
 }

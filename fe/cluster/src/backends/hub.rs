@@ -9,6 +9,7 @@ use super::tasks::Tasks;
 use crate::config::Config;
 use crate::keyring::Keyring;
 use crate::rate_hours::limits_at;
+use crate::running_queries::RunningQueries;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_fe_meta::state::State;
@@ -46,6 +47,7 @@ pub(super) struct Hub {
     pub(super) channels: Channels,
     pub(super) brokers: Brokers,
     pub(super) rates: Rates,
+    pub(super) queries: RunningQueries,
     pub(super) health: Health,
     /// Replicas that are being copied or dropped.
     pub(super) replica_locks: Arc<ReplicaLocks>,
@@ -72,6 +74,7 @@ impl Hub {
             channels: Channels::new(channel::connect_bulk, MAX_CHANNELS),
             brokers: Brokers::default(),
             rates: Rates::default(),
+            queries: RunningQueries::default(),
             health: Health::default(),
             replica_locks: Arc::default(),
             events: broadcast::Sender::new(EVENTS_KEPT),

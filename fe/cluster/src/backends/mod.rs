@@ -42,6 +42,7 @@ pub use replica_locks::CopyGuard;
 
 use crate::config::Config;
 use crate::keyring::Keyring;
+use crate::running_queries::RunningQueries;
 use coffer_fe_meta::catalog::cluster::{Backend, Repository};
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::state::State;
@@ -202,6 +203,11 @@ impl Backends {
     /// The addresses of the broker group `name`, ordered as in [`Backends::storage_spec`].
     pub fn broker_addresses(&self, state: &State, name: &str, near: &str, turn: u64) -> Result<Vec<String>> {
         storage::addresses(&self.hub.brokers, &state.brokers, name, near, turn)
+    }
+
+    /// The queries of this frontend that may still read from backends.
+    pub fn queries(&self) -> &RunningQueries {
+        &self.hub.queries
     }
 
     pub fn keyring(&self) -> &Keyring {

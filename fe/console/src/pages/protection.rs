@@ -41,7 +41,7 @@ fn causes(row: Row<'_>) -> impl Iterator<Item = &str> {
 pub(super) fn tone(row: Row<'_>) -> Tone {
     match row.get("Verdict") {
         "SAFE" => Tone::Good,
-        "EMPTY" => Tone::Neutral,
+        "EMPTY" | "MOVED" => Tone::Neutral,
         "AT_RISK" | "UNPROTECTED" => Tone::Bad,
         _ => Tone::Warning,
     }
@@ -52,6 +52,7 @@ pub(super) fn status(row: Row<'_>, explained_by: Option<&str>) -> Markup {
     let tone = tone(row);
     html! {
         @if is_unreadable(row) { (layout::badge(tone, "CANNOT BE READ")) " " }
+        @else if row.get("Verdict") == "MOVED" { (layout::badge(tone, "MOVED")) " " }
         // A cause says more than the status that it leads to.
         @else if causes(row).next().is_none() { (layout::badge(tone, row.get("Status"))) " " }
         @for cause in causes(row).filter(|cause| *cause != "UNAVAILABLE") { (layout::badge(tone, cause)) " " }

@@ -30,11 +30,18 @@ pub(super) fn after_step(state: &mut State, id: JobId) {
                 Dropped::Database(_) | Dropped::View { .. } => {}
             }
         }
-        let mut history = state.backup_history.remove(&job.db).unwrap_or_default();
-        history.adopt(repository, |id| state.repositories.contains_key(id));
-        history.record(job, repository, |partition| partitions.contains(partition));
-        state.backup_history.insert(job.db, history);
-        state.backup_history.retain(|db, _| state.databases.contains_key(db) || state.bin.contains_key(&db.0));
+        let (all, ordinary) =
+            (state.backup_history.get_or_default(job.db), &mut state.resilience.migrations.ordinary_backups);
+        if job.is_for_migration() && !ordinary.contains_key(&job.db) {
+            ordinary.insert(job.db, all.clone());
+        }
+        for history in ordinary.get_mut(&job.db).filter(|_| !job.is_for_migration()).into_iter().chain([all]) {
+            history.adopt(repository, |id| state.repositories.contains_key(id));
+            history.record(job, repository, |partition| partitions.contains(partition));
+        }
+        for histories in [&mut state.backup_history, ordinary] {
+            histories.retain(|db, _| state.databases.contains_key(db) || state.bin.contains_key(&db.0));
+        }
     }
 }
 

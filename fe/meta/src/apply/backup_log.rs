@@ -9,6 +9,7 @@ use crate::command::LogChange;
 use crate::error::ErrorKind;
 use crate::feature_version::{CLAIMS, LOSSES};
 use crate::job_summary::{JobSummary, Kind};
+use crate::jobs::JobRef;
 use crate::limits::{MAX_LOG_DETAIL_CHARS, MAX_PENDING_LOG_ENTRIES};
 use crate::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -60,7 +61,8 @@ pub(super) fn change(state: &mut State, change: &LogChange, now_ms: u64) {
     }
 }
 
-/// Queues `entry` for those of the repositories that are writable. A full outbox loses the oldest entry that no person caused.
+/// Queues `entry` for those of the repositories that are writable. A full outbox loses the oldest entry of a migration,
+/// or else the oldest that no person caused.
 pub(super) fn append(state: &mut State, repositories: impl IntoIterator<Item = RepositoryId>, entry: Entry) {
     if state.rules < LOSSES {
         return;
@@ -82,7 +84,8 @@ pub(super) fn append(state: &mut State, repositories: impl IntoIterator<Item = R
 fn push(outbox: &mut Outbox, entry: &Entry) {
     outbox.entries.insert(entry.id, entry.clone());
     if outbox.entries.len() > MAX_PENDING_LOG_ENTRIES {
-        let routine = outbox.entries.values().find(|queued| queued.user.is_empty());
+        let pass = outbox.entries.values().find(|queued| queued.for_migration);
+        let routine = pass.or_else(|| outbox.entries.values().find(|queued| queued.user.is_empty()));
         let oldest = routine.or_else(|| outbox.entries.values().next()).map_or(0, |queued| queued.id);
         outbox.entries.remove(&oldest);
         outbox.dropped += 1;
@@ -177,6 +180,7 @@ pub(super) fn after_job_step(state: &mut State, id: JobId) {
         at_ms: job.finished_ms,
         outcome: outcome.to_owned(),
         job: Some(id),
+        for_migration: state.job(id).is_some_and(JobRef::is_for_migration),
         user,
         databases: databases.filter(|_| job.error.is_none()),
         database: job

@@ -1,11 +1,12 @@
 //! Passes each [`Extension`] and [`UndoChange`] to its subject.
 
 use super::{
-    archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, journal,
-    lost_tablets, recover, recycled_rows, restore, set_aside,
+    archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, job, journal,
+    lost_tablets, mirror, recover, recycled_rows, restore, set_aside,
 };
+use crate::catalog::migration::FOR_MIGRATION;
 use crate::catalog::schedule::Failure;
-use crate::command::{Extension, LostChange, Outcome, UndoChange};
+use crate::command::{Extension, LostChange, MigrationChange, Outcome, UndoChange};
 use crate::error::Result;
 use crate::state::State;
 use coffer_proto::ids::JobId;
@@ -36,9 +37,26 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
         Extension::Evidence(change) => evidence::change(state, change, now_ms),
         Extension::Log(change) => backup_log::change(state, change, now_ms),
         Extension::SetAside(change) => set_aside::change(state, change)?,
+        Extension::Migration(change) => return migration(state, change),
         Extension::Lost(change) => return lost(state, change, now_ms),
     }
     Ok(Outcome::Done)
+}
+
+fn migration(state: &mut State, change: &MigrationChange) -> Result<Outcome> {
+    let outcome = match change {
+        MigrationChange::Backup(new) => job::create_backup(state, new)?,
+        MigrationChange::Pass { restore: new, pass } => {
+            mirror::check(state, new.db, pass).and_then(|()| restore::create(state, new))?
+        }
+    };
+    let Outcome::Created(id) = outcome else { return Ok(outcome) };
+    if let MigrationChange::Pass { pass, .. } = change {
+        state.resilience.migrations.passes.insert(JobId(id), pass.clone());
+    } else if let Some(job) = state.backups.get_mut(&JobId(id)) {
+        job.db_properties.insert(FOR_MIGRATION.to_owned(), state.recovery.epoch().to_string());
+    }
+    Ok(outcome)
 }
 
 fn lost(state: &mut State, change: &LostChange, now_ms: u64) -> Result<Outcome> {

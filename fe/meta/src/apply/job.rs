@@ -5,6 +5,7 @@
 use super::job_condition::give_way;
 use crate::catalog::database::COUNTS_AS_WHOLE;
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
+use crate::catalog::migration::FOR_MIGRATION;
 use crate::catalog::table::Table;
 use crate::catalog::verify::VerifyState;
 use crate::catalog::view::View;
@@ -40,8 +41,10 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
     let chosen = tables.iter().map(count).sum::<usize>() + views.len();
     let all = database.tables.values().map(count).sum::<usize>() + database.views.len();
     let (db_name, repository_name) = (database.name.clone(), repository.name.clone());
-    let db_properties =
+    let mut db_properties =
         if state.rules >= feature_version::PROTECTION { database.properties.clone() } else { Default::default() };
+    // Anyone with ALTER can set a database property, but that must not change what its backups count for.
+    db_properties.retain(|key, _| ![FOR_MIGRATION, COUNTS_AS_WHOLE].contains(&key.as_str()));
     let objects = if new.objects.is_empty() {
         let names = tables.iter().map(|table| &table.name).chain(views.iter().map(|view| &view.name));
         names.map(|name| (name.clone(), Vec::new())).collect()
@@ -279,6 +282,7 @@ pub(super) fn cleaned(state: &mut State, id: JobId) -> Result<Outcome> {
         JobMut::Verify(_) => {}
     }
     state.resilience.lost.rebuilds.set(id, None);
+    state.resilience.migrations.passes.set(id, None);
     let Some(db) = db else { return Ok(Outcome::Done) };
     if !state.databases.contains_key(&db) {
         state.remove_jobs(|job| job.id() == id && job.is_done());
@@ -319,7 +323,13 @@ pub(super) fn forget_old_jobs(state: &mut State, db: DbId) {
     keep_newest(state, limits::MAX_SWEPT_JOBS_PER_DATABASE, |job| {
         job.database() == Some(db) && job.is_cleaned() && !job.is_done()
     });
-    keep_newest(state, limits::MAX_ENDED_JOBS_PER_DATABASE, |job| job.database() == Some(db) && job.is_done());
+    // A standby's passes must not push out the record of a failed backup.
+    let counts_apart = state.rules >= feature_version::MIGRATIONS;
+    for is_pass in [false, true] {
+        keep_newest(state, limits::MAX_ENDED_JOBS_PER_DATABASE, |job| {
+            job.database() == Some(db) && job.is_done() && is_pass == (counts_apart && job.is_for_migration())
+        });
+    }
 }
 
 /// Of the jobs that match, remove all but the newest `count`.

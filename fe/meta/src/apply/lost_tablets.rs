@@ -1,5 +1,6 @@
 //! Records lost tablets, leaves them out of scheduled backups, and puts restored ones in their place.
 
+use super::schedule::request_backups;
 use super::{notification, transaction};
 use crate::catalog::database::LOST_PARTITIONS;
 use crate::catalog::job::RestoreJob;
@@ -124,6 +125,7 @@ pub(super) fn switch(state: &mut State, job: &RestoreJob, planned: &[Rebuild], n
     abort_prepared_loads(state, job.db, now_ms)?;
     rename_in_loads(state, planned);
     cut_history(state, job.db, planned, now_ms);
+    // The newest backups may lack the tablets, or have them under their old ids.
     request_backups(state, job.db);
     Ok(())
 }
@@ -163,17 +165,6 @@ fn cut_history(state: &mut State, db: DbId, rebuilds: &[Rebuild], now_ms: u64) {
         && journal.entries_from(journal.archived()).all(|(_, entry)| entry.tables().is_disjoint(&tables));
     if !can_continue {
         journal.archives.values_mut().for_each(|archive| archive.end_timeline("lost tablets were restored", now_ms));
-    }
-}
-
-/// The newest backups may lack the tablets, or have them under their old ids.
-fn request_backups(state: &mut State, db: DbId) {
-    let Some(name) = state.databases.get(&db).map(|database| &database.name) else { return };
-    for schedule in state.schedules.values_mut().filter(|schedule| !schedule.paused) {
-        if let Some(target) = schedule.targets.get_mut(name) {
-            schedule.revision += 1;
-            target.ticket.get_or_insert(schedule.revision);
-        }
     }
 }
 

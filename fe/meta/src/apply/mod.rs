@@ -29,6 +29,7 @@ mod job_condition;
 mod journal;
 mod legacy;
 mod lost_tablets;
+mod mirror;
 mod notification;
 mod partition;
 mod policy;
@@ -164,7 +165,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
 fn stamped(state: &mut State, command: &Command, author: &Author, now_ms: u64) -> Result<Outcome> {
     let before = policy::Before::of(state, command);
     let outcome = journal::observe(state, command, Some((now_ms, author)), change)?;
-    if let (Command::CreateRestore(_), Outcome::Created(job)) = (command, &outcome) {
+    if let (Some(_), Outcome::Created(job)) = (command.new_restore(), &outcome) {
         backup_log::restore_created(state, JobId(*job), &author.user);
     }
     before.into_iter().for_each(|before| before.log(state, command, &author.user, now_ms));

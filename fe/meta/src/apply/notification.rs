@@ -141,6 +141,7 @@ fn end_of(state: &State, job: &JobSummary<'_>, cancel_is_failure: bool) -> Optio
         _ if job.parent.is_some() => return None,
         (Some(error), _) if error.kind == ErrorKind::Cancelled.name() && !cancel_is_failure => return None,
         (Some(error), _) => (EventKind::Failed, format!("{what} failed: {}", error.message)),
+        (None, _) if state.backups.get(&job.id).is_some_and(|backup| backup.is_for_migration()) => return None,
         (None, _) if damaged > 0 => {
             (EventKind::Damaged, format!("{what} found {damaged} damaged object(s); see SHOW VERIFY"))
         }

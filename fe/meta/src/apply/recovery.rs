@@ -36,7 +36,8 @@ pub fn begin_epoch(state: &mut State, now_ms: u64) {
     if !state.history.is_empty() {
         journal::restart(state, now_ms, journal::RECOVERED);
     }
-    state.backup_history.values_mut().for_each(|history| history.break_lineage());
+    state.resilience.migrations.standbys.clear();
+    state.backup_histories_mut().for_each(|history| history.break_lineage());
     let original = Lineage::default();
     let branch = |partition: &Partition| {
         let before = state.recovery.lineage(partition.id).unwrap_or(&original);

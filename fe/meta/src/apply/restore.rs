@@ -3,11 +3,12 @@
 use super::catalog::known_database;
 use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
 use super::job_condition::give_way;
-use super::{cluster_recovery, lost_tablets, recycle_bin};
+use super::{cluster_recovery, lost_tablets, mirror, recycle_bin};
 use crate::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
 use crate::catalog::map::Map;
+use crate::catalog::migration::Mirror;
 use crate::catalog::partition_retention;
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::{Partition, Table, reserve_periods};
@@ -162,13 +163,7 @@ pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep,
         return Err(invalid_transition(id, job.state.name(), next.name()));
     }
     if next == RestoreState::Committing {
-        match state.resilience.lost.rebuilds.get(&id).cloned() {
-            Some(rebuilds) => {
-                let job = job.clone();
-                lost_tablets::switch(state, &job, &rebuilds, now_ms)?;
-            }
-            None => switch(state, id, now_ms)?,
-        }
+        install(state, &job.clone(), now_ms)?;
     }
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
     match to {
@@ -182,13 +177,32 @@ pub(super) fn advance(state: &mut State, id: JobId, from: &str, to: RestoreStep,
     Ok(Outcome::Done)
 }
 
-/// Install all of the job's restored tables and views in the catalog, atomically.
-fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
-    let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
+/// Puts what the job has restored into the catalog, atomically.
+fn install(state: &mut State, job: &RestoreJob, now_ms: u64) -> Result<()> {
+    let mut described = None;
+    if let Some(rebuilds) = state.resilience.lost.rebuilds.get(&job.id).cloned() {
+        lost_tablets::switch(state, job, &rebuilds, now_ms)?;
+    } else if let Some(pass) = state.resilience.migrations.passes.get(&job.id).cloned() {
+        let (gone, mirror) = mirror::switch(state, job, final_targets(state, job), &pass, now_ms)?;
+        dispose(state, job.id, gone, now_ms)?;
+        described = Some(mirror);
+    } else {
+        switch(state, job, now_ms)?;
+    }
+    state.resilience.migrations.standbys.set(job.db, described);
+    Ok(())
+}
+
+fn final_targets(state: &State, job: &RestoreJob) -> Vec<RestoreTarget> {
+    let mut targets: Vec<RestoreTarget> = job.targets.iter().map(|target| with_moved_replicas(job, target)).collect();
+    targets.iter_mut().for_each(|target| recycle_bin::inherit_auto_increment(state, job.db, &mut target.table));
+    targets
+}
+
+fn switch(state: &mut State, job: &RestoreJob, now_ms: u64) -> Result<()> {
+    let (id, targets) = (job.id, final_targets(state, job));
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
     let provenance = job.properties.get(RECOVERS_CLUSTER).and_then(|text| Provenance::decode(text));
-    let mut targets: Vec<RestoreTarget> = job.targets.iter().map(|target| with_moved_replicas(job, target)).collect();
-    targets.iter_mut().for_each(|target| recycle_bin::inherit_auto_increment(state, db, &mut target.table));
     let database = state.databases.get_mut(&db).ok_or_else(|| error::unknown_database(&db.to_string()))?;
     let (mut gone, mut gone_views) = (Vec::new(), Vec::new());
     if options.mirror {
@@ -245,6 +259,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
         database.views.insert(view.id, View { created_ms: now_ms, ..view });
     }
     gone_views.extend(options.drop_views.iter().filter_map(|view| database.views.remove(view)));
+    database.merge_properties(&job.recovered_role());
     if options.settles {
         gone.extend(gone_views.into_iter().map(|view| Dropped::View { db, view }));
     }
@@ -259,7 +274,9 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
 fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (options, database) = (&job.options, known_database(state, job.db)?);
-    let is_spared = options.purge && state.rules >= feature_version::RECOVERY && has_local_data(database, &gone);
+    let mirror = state.resilience.migrations.standbys.get(&job.db);
+    let is_spared =
+        options.purge && state.rules >= feature_version::RECOVERY && has_local_data(database, mirror, &gone);
     if options.purge && !is_spared {
         purge(state, id, gone);
         return Ok(());
@@ -287,11 +304,15 @@ fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Res
 }
 
 /// Whether `gone` has data that a standby did not get from its source: this is its first restore, or it was loaded
-/// since the last one. A restore gives a table and its partitions equal timestamps, and any load changes them.
-fn has_local_data(database: &Database, gone: &[Dropped]) -> bool {
+/// since the last one. Without a `mirror`, that shows in the timestamps: a restore gives a table and its partitions equal
+/// ones, and any load changes them.
+fn has_local_data(database: &Database, mirror: Option<&Mirror>, gone: &[Dropped]) -> bool {
     let was_loaded = |one: &Dropped| {
         let Dropped::Table { table, .. } = one else { return false };
-        table.partitions.values().any(|partition| partition.visible_ms != table.created_ms || !partition.is_settled())
+        table.partitions.values().any(|partition| match mirror {
+            Some(mirror) => !mirror.describes(partition),
+            None => partition.visible_ms != table.created_ms || !partition.is_settled(),
+        })
     };
     let is_first = !database.properties.contains_key(STANDBY_SNAPSHOT);
     database.is_standby() && !gone.is_empty() && (is_first || gone.iter().any(was_loaded))

@@ -1,8 +1,10 @@
 //! Changes to the read-only and standby properties of a database, and what a standby records with each restore.
 
 use super::catalog::{self, known_database, known_database_mut};
+use super::schedule::request_backups;
 use crate::catalog::database::{Database, MOVED_TO, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
 use crate::catalog::job::RestoreState;
+use crate::catalog::migration::MOVED_PREFIX;
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::command::Outcome;
 use crate::definition::DatabaseChange;
@@ -53,6 +55,19 @@ pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<
     if !after.is_read_only() {
         after.properties.remove(MOVED_TO);
     }
+    let has_new_role = before.has_moved() != after.has_moved() || before.is_standby() && !after.is_standby();
+    if state.rules >= feature_version::MIGRATIONS {
+        if !after.is_read_only() {
+            after.properties.retain(|key, _| !key.starts_with(MOVED_PREFIX));
+        }
+        if !after.is_standby() || !after.properties.contains_key(STANDBY_SNAPSHOT) {
+            state.resilience.migrations.standbys.set(db, None);
+        }
+        // RESTORE ALL DATABASES takes the role from the newest backup.
+        if has_new_role {
+            request_backups(state, db);
+        }
+    }
     state.databases.insert(db, after);
     Ok(Outcome::Done)
 }
@@ -92,7 +107,10 @@ fn add_labels(state: &mut State, db: DbId, labels: &[String]) -> Result<Outcome>
 /// Updates a standby's load labels and snapshot properties, in the same log entry that installs the restored tables.
 pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
     let Some(job) = state.restores.get(&job).filter(|_| state.rules >= feature_version::STANDBY) else { return };
-    let Some(database) = state.databases.get_mut(&job.db).filter(|database| database.is_standby()) else { return };
+    let is_pass = job.recovered_role().is_empty();
+    let Some(database) = state.databases.get_mut(&job.db).filter(|database| is_pass && database.is_standby()) else {
+        return;
+    };
     let is_first = database.properties.insert(STANDBY_SNAPSHOT.to_owned(), job.label.clone()).is_none();
     database.properties.insert(STANDBY_TIMESTAMP.to_owned(), job.timestamp.clone());
     let (db, labels) = (database.id, std::mem::take(&mut database.pending_labels));

@@ -18,7 +18,7 @@ pub(super) fn check(state: &State, command: &Command) -> Result<()> {
         {
             Ok(())
         }
-        Command::CreateRestore(new) => check_restore(state, new),
+        _ if let Some(new) = command.new_restore() => check_restore(state, new),
         Command::DropDatabase { db } if state.attachments.contains_key(db) => Ok(()),
         Command::Define(Definition::SetDatabase { db, .. } | Definition::AlterDatabaseIf { db, .. }) => {
             state.check_not_attached(*db)

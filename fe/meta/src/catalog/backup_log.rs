@@ -54,6 +54,9 @@ pub struct Entry {
     pub detail: String,
     /// Whether a person has reduced what can be restored, now or in future.
     pub weakens: bool,
+    /// Whether the entry is about a migration's snapshot, or the restore of a standby.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub for_migration: bool,
     /// The databases that a verification read, each with its outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub databases: Option<BTreeMap<String, String>>,

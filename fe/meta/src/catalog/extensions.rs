@@ -7,6 +7,7 @@ use crate::catalog::copy::{CopyJob, ScheduleCopies};
 use crate::catalog::drill::{Drill, DrillRecord};
 use crate::catalog::lost_tablets::LostTablets;
 use crate::catalog::map::Map;
+use crate::catalog::migration::Migrations;
 use crate::catalog::schedule::Moved;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,9 @@ pub struct Extensions {
     /// Empty before feature version 17, and for a repository that is locked as its properties say.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub locks: Map<RepositoryId, RepositoryLock>,
+    /// Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Migrations::is_unused")]
+    pub migrations: Migrations,
 }
 
 impl Extensions {

@@ -17,7 +17,7 @@ const DEFAULT_RETENTION_MS: u64 = 3_600_000;
 /// The weight of an entry without its contents. One unit is about 50 bytes.
 pub(crate) const ENTRY_WEIGHT: u64 = 8;
 
-/// How long a table's history is kept. A standby has none, because each pass replaces its tables.
+/// How long a table's history is kept. A standby has none, because a pass replaces the partitions that have changed.
 pub(crate) fn retention_ms(database: &Database, table: &Table) -> u64 {
     retention_or_default_ms(database, table.properties.get(HISTORY_RETENTION))
 }
@@ -159,6 +159,9 @@ pub struct Entry {
     pub tablets: u64,
     /// A table comes before its partitions.
     pub previous: Vec<Previous>,
+    /// For each partition that a standby's pass has brought, the erased one that had an earlier version of its rows.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub predecessors: BTreeMap<PartitionId, PartitionId>,
 }
 
 /// What something was before a change. `None` means that it did not exist.

@@ -18,6 +18,7 @@ pub mod job_condition;
 pub mod ledger;
 pub mod lost_tablets;
 pub mod map;
+pub mod migration;
 pub mod name;
 pub mod notification;
 pub mod partition_retention;

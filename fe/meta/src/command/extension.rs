@@ -5,6 +5,7 @@ use super::backup_log::LogChange;
 use super::copy::{ArchiveCopyStep, CopyEnd};
 use super::evidence::EvidenceChange;
 use super::lost_tablets::{LostChange, SetAsideChange};
+use super::migration::MigrationChange;
 use super::protection::GlobalRestore;
 use crate::catalog::cluster_recovery::Takeover;
 use crate::catalog::copy::{CopyProgress, CopySpec};
@@ -64,6 +65,7 @@ pub enum Extension {
     Lost(LostChange),
     Evidence(EvidenceChange),
     SetAside(SetAsideChange),
+    Migration(MigrationChange),
 }
 
 impl Extension {

@@ -39,7 +39,7 @@ impl Command {
                 | Command::AdvanceBackup { .. }
                 | Command::Undo(UndoChange::Attach { .. }) => crate::limits::GROUP_BYTES,
                 Command::Resilience { change, .. }
-                    if matches!(**change, Extension::Lost(_) | Extension::SetAside(_)) =>
+                    if matches!(**change, Extension::Lost(_) | Extension::SetAside(_) | Extension::Migration(_)) =>
                 {
                     crate::limits::GROUP_BYTES
                 }

@@ -5,8 +5,8 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ADOPTION, CLAIMS, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LOSSES, PROTECTION, RECOVERY, RECOVERY_POINTS,
-    RESILIENCE, STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
+    ADOPTION, CLAIMS, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LOSSES, MIGRATIONS, PROTECTION, RECOVERY,
+    RECOVERY_POINTS, RESILIENCE, STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
 };
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO};
 use crate::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
@@ -115,6 +115,7 @@ fn extension_version(change: &Extension) -> u32 {
         Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
         Extension::SetAside(_) => CLAIMS,
         Extension::Evidence(_) => CLAIMS,
+        Extension::Migration(_) => MIGRATIONS,
         Extension::CreateCopy(_)
         | Extension::CopyProgress { .. }
         | Extension::EndCopy { .. }

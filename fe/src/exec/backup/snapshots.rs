@@ -35,10 +35,10 @@ pub(in crate::exec) async fn rows(
     Ok(with_reasons(context, stored_rows(context, session, repository, label, timestamp).await?))
 }
 
-/// Adds the column that says why retention keeps a snapshot beyond its policy. It goes before the last one, `State`.
+/// Adds the column that says why retention keeps a snapshot beyond its policy. It goes before `State` and `Purpose`.
 fn with_reasons(context: &Context, mut set: RowSet) -> RowSet {
     let reasons = context.meta.view(retention::reasons);
-    let at = set.columns.len() - 1;
+    let at = set.columns.len() - 2;
     set.columns.insert(at, "KeptBecause".to_owned());
     for row in &mut set.rows {
         row.insert(at, row[0].as_ref().and_then(|label| reasons.get(label)).cloned());
@@ -120,8 +120,8 @@ fn list_with_unreadable((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
         let status = format!("ERROR: Cannot read '{}': {}", stray.path, stray.problem);
         let mut row =
             vec![Some(stray.name.clone()), Some(stray.timestamp().unwrap_or_default().to_owned()), Some(status)];
-        row.resize(set.columns.len() - 1, None);
-        row.push(Some(UNREADABLE.to_owned()));
+        row.resize(set.columns.len() - 2, None);
+        row.extend([Some(UNREADABLE.to_owned()), None]);
         set.rows.push(row);
     }
     set
@@ -139,7 +139,7 @@ fn list(found: Vec<Listed>) -> RowSet {
             .chain(SUMMARY_COLUMNS)
             .chain(["Database"])
             .chain(HEALTH_COLUMNS)
-            .chain(["State"]),
+            .chain(["State", "Purpose"]),
     );
     for (label, found) in labels {
         let of = |status, damaged: bool| {
@@ -165,11 +165,15 @@ fn list(found: Vec<Listed>) -> RowSet {
                 Some(one.summary.as_ref().filter(|found| !found.is_global())?.database.clone())
             }));
             row.extend(health_cells(&group));
-            row.push(lines(&group, |one| Some(state(one).to_owned())));
+            row.extend([lines(&group, |one| Some(state(one).to_owned())), lines(&group, purpose)]);
             set.rows.push(row);
         }
     }
     set
+}
+
+fn purpose(one: &Listed) -> Option<String> {
+    one.summary.as_ref()?.is_for_migration().then(|| "MIGRATION".to_owned())
 }
 
 /// The `State` column: `Status` as a word for programs.
@@ -243,7 +247,7 @@ fn details(
             .into_iter()
             .chain(SUMMARY_COLUMNS)
             .chain(HEALTH_COLUMNS)
-            .chain(["State"]),
+            .chain(["State", "Purpose"]),
     );
     let (database, details, (state, status)) = match found {
         Ok((info, directory)) => {
@@ -256,7 +260,7 @@ fn details(
     let mut row = vec![Some(label), Some(timestamp), database, details, Some(status)];
     row.extend(summary_cells(listed.as_slice()));
     row.extend(health_cells(listed.as_slice()));
-    row.push(Some(state.to_owned()));
+    row.extend([Some(state.to_owned()), listed.and_then(purpose)]);
     set.rows.push(row);
     Ok(set)
 }
@@ -306,6 +310,6 @@ mod tests {
         let set = details(&id, None, Err(&Error::not_found("gone"))).unwrap();
         assert_eq!(set.rows[0][2..4], [None, None]);
         assert_eq!(set.rows[0][4].as_deref(), Some("ERROR: Failed to get info: gone"));
-        assert_eq!(set.rows[0][set.columns.len() - 1].as_deref(), Some("UNREADABLE"));
+        assert_eq!(set.rows[0][set.columns.len() - 2].as_deref(), Some("UNREADABLE"));
     }
 }

@@ -11,6 +11,7 @@ use coffer_fe_meta::jobs::{JobKind, JobRef};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::DbId;
+use std::collections::BTreeMap;
 
 /// The rows for a path below `/jobs`, or `None` if the path does not exist.
 pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &[&str]) -> Option<Result<RowSet>> {
@@ -33,17 +34,20 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
 /// One row per database, with its job counts and its running job.
 fn databases(state: &State) -> RowSet {
     let mut set = RowSet::new(["DbId", "DbName", "Backups", "Restores", "Running"]);
+    let mut by_database: BTreeMap<Option<DbId>, Vec<JobRef<'_>>> = BTreeMap::new();
+    state.jobs().for_each(|job| by_database.entry(job.database()).or_default().push(job));
     for database in state.databases.values() {
-        let [backups, restores] = JobKind::IN_DATABASE.map(|kind| states(state, database.id, kind).len());
+        let jobs = by_database.remove(&Some(database.id)).unwrap_or_default();
+        let [backups, restores] = JobKind::IN_DATABASE.map(|kind| jobs.iter().filter(|job| job.kind() == kind).count());
         let (id, name) = (database.id.to_string(), database.name.clone());
-        set.push([id, name, backups.to_string(), restores.to_string(), running(state, database.id)]);
+        set.push([id, name, backups.to_string(), restores.to_string(), running(&jobs)]);
     }
     set
 }
 
 /// Describes the running job, such as `BACKUP sunday: UPLOADING`. Empty if there is none.
-fn running(state: &State, db: DbId) -> String {
-    let Some(job) = state.active_jobs().find(|job| job.database() == Some(db)) else { return String::new() };
+fn running(jobs: &[JobRef<'_>]) -> String {
+    let Some(job) = jobs.iter().find(|job| job.is_active()) else { return String::new() };
     format!("{} {}: {}", job.kind().name().to_ascii_uppercase(), job.label(), job.state_name())
 }
 

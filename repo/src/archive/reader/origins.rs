@@ -81,7 +81,7 @@ impl Coverage {
         let (known, version) = (self.versions.get(source)?, *after.versions.get(target)?.end());
         let is_covered = if claim.source == claim.tablet { *known.end() == version } else { known.contains(&version) };
         let has_columns = self.column_changes.get(source) <= after.column_changes.get(target);
-        (is_covered && has_columns).then_some(Origin { tablet: claim.source, version, items: 0 })
+        (is_covered && has_columns).then_some(Origin { tablet: claim.source, version, items: 0, is_erased: false })
     }
 }
 
@@ -97,6 +97,8 @@ impl Repository {
         let mut records = self.read_records(vec![(head.id, previous.number)]);
         while let Some((earlier, link)) = records.try_next().await? {
             earlier.changes.iter().for_each(|change| coverage.add(change));
+            let erased = earlier.origins.values().filter(|origin| origin.is_erased);
+            erased.for_each(|origin| _ = coverage.partitions.remove(&origin.tablet));
             replay.add(earlier, link, u64::MAX)?;
         }
         if !info.belongs_to(&head.id) || replay.point.is_none_or(|point| point.record != previous) {

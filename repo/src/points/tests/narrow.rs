@@ -105,7 +105,7 @@ async fn times_beyond_the_limit_of_a_replay_are_not_listed_as_restorable() {
             let (head, last) = world.databases[0].schedules[0].open.as_mut().unwrap();
             let record = Record {
                 changes: vec![Change { at_ms: world.true_ms, ..Change::default() }],
-                origins: [(1, Origin { tablet: 2, version: 2, items: 400_000 })].into(),
+                origins: [(1, Origin { tablet: 2, version: 2, items: 400_000, is_erased: false })].into(),
                 earlier_items: is_counted.then_some(number % 3 * 400_000),
                 ..Record::after(Some(*last), head.clone())
             };

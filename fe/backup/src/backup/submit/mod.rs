@@ -13,7 +13,7 @@ use crate::submit::{KEEP_ON_LOCAL, simulate};
 use coffer_fe_cluster::repositories::{Purpose, within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::BackupJob;
-use coffer_fe_meta::command::{Command, NewBackup, Outcome};
+use coffer_fe_meta::command::{Command, Extension, MigrationChange, NewBackup, Outcome};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
@@ -38,6 +38,7 @@ pub struct BackupRequest {
     pub(crate) repository: String,
     pub(crate) objects: Objects,
     pub(crate) options: BackupOptions,
+    pub(crate) is_for_migration: bool,
 }
 
 impl BackupRequest {
@@ -45,13 +46,15 @@ impl BackupRequest {
     pub fn from_statement(statement: &Backup, current: Option<&str>, default_timeout_s: u64) -> Result<BackupRequest> {
         // Check the names first, so that their errors are reported before errors in the properties.
         check_names(&statement.label.name, &statement.repository)?;
+        let mut given = statement.properties.clone();
         Ok(BackupRequest {
             database: statement.label.database.as_deref().or(current).map(str::to_owned),
             label: statement.label.name.clone(),
             is_label_random: false,
             repository: statement.repository.clone(),
             objects: statement.objects.clone(),
-            options: properties::for_backup(&statement.properties, default_timeout_s)?,
+            is_for_migration: properties::take_purpose(&mut given)?,
+            options: properties::for_backup(&given, default_timeout_s)?,
         })
     }
 }
@@ -70,7 +73,11 @@ fn check_names(label: &str, repository: &str) -> Result<()> {
 pub async fn submit(context: &Context, request: &BackupRequest) -> Result<Vec<String>> {
     let new = prepare(context, request).await?;
     let warnings = new.warnings.clone();
-    if let Outcome::Created(job) = context.meta.propose(Command::CreateBackup(new)).await? {
+    let command = match request.is_for_migration {
+        true => Extension::Migration(MigrationChange::Backup(new)).at(now_ms()),
+        false => Command::CreateBackup(new),
+    };
+    if let Outcome::Created(job) = context.meta.propose(command).await? {
         context.shared.lease_attempts.wait(JobId(job)).await;
     }
     Ok(warnings)

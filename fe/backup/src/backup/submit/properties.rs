@@ -38,6 +38,16 @@ pub struct BackupOptions {
     pub incremental: bool,
 }
 
+/// Removes the property `purpose`, and returns whether the backup is a migration's.
+pub(crate) fn take_purpose(properties: &mut Properties) -> Result<bool> {
+    match properties.extract_if(.., |key, _| key.eq_ignore_ascii_case("purpose")).last() {
+        Some((_, value)) if !value.eq_ignore_ascii_case("migration") => {
+            Err(Error::invalid(format!("Invalid purpose '{value}'; use migration, or leave the property out")))
+        }
+        given => Ok(given.is_some()),
+    }
+}
+
 pub fn for_backup(properties: &Properties, default_timeout_s: u64) -> Result<BackupOptions> {
     let mut left = lower_keys(properties);
     let incremental = match left.remove("type").map(|value| (value.to_ascii_lowercase(), value)) {

@@ -8,6 +8,8 @@ pub mod donors;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod leftovers;
+pub(crate) mod load;
+mod mirror;
 pub mod own_history;
 pub mod plan;
 pub(crate) mod point;

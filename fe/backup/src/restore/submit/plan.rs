@@ -55,7 +55,17 @@ pub fn targets_in(
     options: &Options,
     cluster: &mut Cluster<'_>,
 ) -> Result<Vec<RestoreTarget>> {
-    let mut groups = BTreeMap::new();
+    targets_beside(BTreeMap::new(), selected, database, options, cluster)
+}
+
+/// Like [`targets_in`], where these colocation `groups` already have their places.
+pub(super) fn targets_beside(
+    mut groups: BTreeMap<String, Placement>,
+    selected: Vec<Selected>,
+    database: &Database,
+    options: &Options,
+    cluster: &mut Cluster<'_>,
+) -> Result<Vec<RestoreTarget>> {
     let staying = staying(database, options);
     let one = |wanted: Selected| {
         let target = target(wanted, &staying, options, cluster, &mut groups)?;
@@ -212,7 +222,7 @@ pub fn plan_views(
 
 /// A partition's replica count: the requested one; else that of the partition it replaces or the table it joins; else
 /// that of the backup.
-fn replicas(
+pub(super) fn replicas(
     meta: &PartitionMeta,
     existing: Option<&Table>,
     table: &str,

@@ -1,22 +1,22 @@
-//! Reads a snapshot's description and plans its restore. It changes nothing, except to record damage that it finds.
+//! Plans a restore against the catalog and the backends.
 
 use super::donors::{Donors, cluster_hash};
+use super::load::{Loaded, load};
+use super::mirror::Difference;
 use super::properties::Options;
-use super::request::{Archived, RestoreRequest, Target, no_info};
+use super::request::{RestoreRequest, Target};
 use super::select::{Selected, SelectedView};
-use super::{leftovers, plan, readers, select, sizes, warnings};
+use super::{leftovers, plan, readers, sizes, warnings};
 use crate::context::Context;
 use crate::repository::details;
-use crate::repository::findings::Findings;
 use crate::submit::simulate;
-use coffer_fe_cluster::config::Config;
-use coffer_fe_cluster::repositories::{numbered, within};
-use coffer_fe_cluster::timeouts::Timeouts;
+use coffer_fe_cluster::backends::Replica;
 use coffer_fe_meta::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
-use coffer_fe_meta::catalog::database::{Database, portable};
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView, TransferPlan};
-use coffer_fe_meta::catalog::table::Table;
-use coffer_fe_meta::command::{Command, NewRestore};
+use coffer_fe_meta::catalog::migration::{self, Pass, RECOVERS_ROLE, Role};
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
+use coffer_fe_meta::command::{Command, Extension, MigrationChange, NewRestore};
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::feature_version;
@@ -25,14 +25,10 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::placement::Places;
 use coffer_fe_schema::properties::REPLICATION_NUM;
 use coffer_proto::ids::DbId;
-use coffer_repo::archive::{Located, Point};
-use coffer_repo::{
-    Content, Listed, LostPartitions, ManifestRef, SnapshotId, SnapshotInfo, SnapshotMeta, SnapshotSummary, ViewSummary,
-};
+use coffer_repo::archive::Point;
+use coffer_repo::{PartitionMeta, SnapshotInfo, ViewSummary};
 use coffer_stdx::time::now_ms;
-use futures::FutureExt;
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, HashSet};
 
 /// Assumed duration of a restore. Dynamic partitions that would expire within this time are kept.
 const ASSUMED_DURATION_MS: u64 = 86_400_000;
@@ -49,6 +45,8 @@ pub struct Prepared {
     pub sizes: Option<sizes::Sizes>,
     /// How many of `new.bytes` the backends can probably hard-link from local replicas instead of downloading.
     pub reusable: u64,
+    /// Set for a standby, where `new` has only what has changed.
+    pub(super) pass: Option<Pass>,
 }
 
 impl Prepared {
@@ -59,9 +57,17 @@ impl Prepared {
 
     /// Fails if the state machine would refuse the job.
     pub fn check(&self) -> Result<()> {
-        let command = Command::CreateRestore(self.new.clone());
+        let command = command(self.new.clone(), self.pass.clone());
         feature_version::check(&self.catalog, &command)?;
         simulate(&mut self.catalog.clone(), &command).map(drop)
+    }
+}
+
+/// The command that starts the job.
+pub(super) fn command(new: NewRestore, pass: Option<Pass>) -> Command {
+    match pass {
+        Some(pass) => Extension::Migration(MigrationChange::Pass { restore: Box::new(new), pass }).at(now_ms()),
+        None => Command::CreateRestore(new),
     }
 }
 
@@ -70,87 +76,36 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
     load(context, request).await?.plan(context)
 }
 
-/// A request with everything that its plan needs from the repository.
-#[derive(Clone)]
-pub(crate) struct Loaded<'a> {
-    pub(super) request: RestoreRequest<'a>,
-    open: coffer_repo::Repository,
-    info: SnapshotInfo,
-    /// The database's properties in the snapshot.
-    saved: BTreeMap<String, String>,
-    /// All definitions, if the statement asks for the whole database at a time.
-    past: Option<SnapshotMeta>,
-    selected: Vec<Selected>,
-    selected_views: Vec<SelectedView>,
-    listing: Option<sizes::Listing>,
-}
-
-pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>) -> Result<Loaded<'a>> {
-    let (repository, mut findings) = (request.repository.clone(), Findings::default());
-    let open = match request.open.take() {
-        Some(open) => open,
-        None => within("the repository", context.open(&repository))
-            .await
-            .map_err(|error| no_info(request.snapshot.label(), &error))?,
-    };
-    let loaded = load_from(open.clone(), &context.config, request, &mut findings).boxed().await;
-    findings.record(context, &repository, &open).boxed().await?;
-    loaded
-}
-
-/// Like [`load`], but only reads.
-pub(crate) async fn load_from<'a>(
-    open: coffer_repo::Repository,
-    config: &Config,
-    mut request: RestoreRequest<'a>,
-    findings: &mut Findings,
-) -> Result<Loaded<'a>> {
-    let listed = request.listed.take();
-    let (located, archive) =
-        request.archived.take().map(|Archived { located, points, state }| (located, (points, state))).unzip();
-    let RestoreRequest { ref repository, ref snapshot, ref mut warnings, objects, source, is_whole_past, .. } = request;
-    let label = snapshot.label();
-    let SnapshotMetadata { info, meta, listed } = read(&open, snapshot, listed, findings).await?.advanced(located);
-    check_source(&info, label, source)?;
-    select::check_whole(&lost_partitions(listed.as_ref()), objects, label)?;
-    let saved = saved_properties(listed, warnings);
-    warnings.extend(select::nothing_excluded(&meta, objects, label));
-    let past = is_whole_past.then(|| meta.clone());
-    let (mut selected, selected_views) = select::select(meta, objects, label)?;
-    selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
-    let partitions = selected.iter().flat_map(|one| &one.table.partitions);
-    config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
-    let timeout = Duration::from_millis(Timeouts::current().repository_ms);
-    let listing = sizes::list(&open, &info, &selected, timeout).await;
-    if let Some(damage) = damage_in(&open, listing.as_ref().err()).await? {
-        match archive {
-            None => findings.add_damaged_snapshot(snapshot, damage),
-            // The cause is either a record of the archive, or a manifest of the snapshot that the archive continues.
-            Some((mut points, state)) => {
-                if let Some(damage) = damaged_manifest(&open, snapshot).await? {
-                    points.add_unreadable_snapshot(snapshot.clone(), damage.message());
-                    findings.add_replay(&state, repository.id, points);
-                    return Err(damage);
-                }
-            }
-        }
-    }
-    let listing = listing.map_err(numbered)?;
-    Ok(Loaded { request, open, info, saved, past, selected, selected_views, listing })
-}
-
 impl Loaded<'_> {
     /// Plans against the current catalog and backends. Makes no request.
     pub(crate) fn plan(self, context: &Context) -> Result<Prepared> {
-        let Loaded { request, open, info, saved, past, selected, selected_views, listing } = self;
+        let Loaded { request, open, info, saved, role, contents, past, mut selected, selected_views, mut listing } =
+            self;
         let RestoreRequest { repository, snapshot, target, objects, options, mut warnings, is_recovery, .. } = request;
-        let (label, sizes) = (snapshot.label(), listing.as_ref().map(sizes::by_tablet));
+        let label = snapshot.label();
         let mut catalog = context.meta.view(State::clone);
         let target = if is_recovery { target.refreshed(&catalog) } else { target };
         let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
         let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
         warnings.extend(yielding_backup(&catalog, db, label)?);
         warnings.extend(past.iter().flat_map(|past| leftovers::warnings(past, objects, &selected, database, &options)));
+        if !is_recovery && contents.is_none() {
+            warnings.extend(cutover_warning(&role, &info.database));
+        }
+        let backends = catalog.backends.values().filter(|backend| !backend.decommissioned).count();
+        let places = &mut Places::living(&catalog, |backend| context.backends.disk_space(backend));
+        let difference = contents.filter(|_| catalog.rules >= feature_version::MIGRATIONS).map(|contents| {
+            let cluster = plan::Cluster { places, backends, donors: &Donors::default() };
+            let standby = (database, catalog.extensions().migrations.standbys.get(&db));
+            let found = Difference::find(&contents, &mut selected, standby, &|old, meta| {
+                may_stay(context, &cluster, &options, old, meta)
+            });
+            listing.iter_mut().for_each(|listing| keep_selected(listing, &selected));
+            found
+        });
+        let (replaced, groups) =
+            difference.as_ref().map_or((database, BTreeMap::new()), |found| (&found.replaced, found.groups.clone()));
+        let sizes = listing.as_ref().map(sizes::by_tablet);
         let reported = |tablet, backend| context.backends.tablet_stat(tablet, backend);
         let transfer = (catalog.rules >= feature_version::STANDBY).then(|| TransferPlan {
             pack_prefix: info.pack_prefix.clone(),
@@ -160,13 +115,12 @@ impl Loaded<'_> {
         let reusing = transfer.as_ref().filter(|_| !options.force_download);
         let donors =
             reusing.map(|plan| Donors::find(&catalog, database, &selected, plan, &reported)).unwrap_or_default();
-        let backends = catalog.backends.values().filter(|backend| !backend.decommissioned).count();
-        let places = &mut Places::living(&catalog, |backend| context.backends.disk_space(backend));
         let cluster = &mut plan::Cluster { places, backends, donors: &donors };
-        let targets = plan::targets_in(selected.clone(), database, &options, cluster)?;
+        let targets = plan::targets_beside(groups, selected.clone(), replaced, &options, cluster)?;
         let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery };
-        let Planned { targets, views, mut after } =
-            planned(&catalog, database, &wanted, targets, &options, &mut warnings)?;
+        let Planned { mut targets, mut views, mut after } =
+            planned(&catalog, replaced, &wanted, targets, &options, &mut warnings)?;
+        let pass = difference.map(|found| found.into_pass(database, &mut targets, &mut views, &mut after));
         after.transfer = transfer.map(|plan| TransferPlan {
             readers: listing.map(|listing| readers::choose(&targets, &listing, &donors)).unwrap_or_default(),
             donors: donors.first_tablets(),
@@ -185,13 +139,14 @@ impl Loaded<'_> {
             None => (sizes::estimate(&targets, &info.totals), BTreeMap::new()),
         };
         let reusable = if sizes.is_some() { all.bytes - sizes::sum(&shares).bytes } else { 0 };
+        let properties = with_provenance(request.properties, is_recovery.then_some((&info, &role)));
         let new = NewRestore {
             db,
             label: label.to_owned(),
             timestamp: snapshot.timestamp().to_owned(),
             repository: repository.id,
             objects: describe(&info, &selected, &selected_views)?,
-            properties: with_replicas(with_provenance(request.properties, is_recovery.then_some(&info)), &targets),
+            properties: with_replicas(properties, &targets),
             timeout_s: options.timeout_s,
             targets,
             views,
@@ -203,39 +158,22 @@ impl Loaded<'_> {
             options: after,
             warnings,
         };
-        Ok(Prepared { new, open, new_database, catalog, sizes, reusable })
+        Ok(Prepared { new, open, new_database, catalog, sizes, reusable, pass })
     }
 }
 
-fn lost_partitions(listed: Option<&Listed>) -> LostPartitions {
-    listed.and_then(|one| one.summary.as_ref()).map(SnapshotSummary::lost_partitions).unwrap_or_default()
-}
-
-/// The database's properties in the snapshot. Warns about its known damage.
-fn saved_properties(listed: Option<Listed>, warnings: &mut Vec<String>) -> BTreeMap<String, String> {
-    let Some(Listed { entry, summary, health, .. }) = listed else { return BTreeMap::new() };
-    warnings.extend(health.damage().map(|damage| format!("snapshot {} has known damage: {damage}", entry.label)));
-    summary.map(|found| portable(&found.database_properties)).unwrap_or_default()
+fn keep_selected(listing: &mut sizes::Listing, selected: &[Selected]) {
+    let wanted: HashSet<_> =
+        selected.iter().flat_map(|one| &one.table.partitions).flat_map(|one| &one.tablets).collect();
+    for part in listing {
+        part.retain(|(tablet, _)| wanted.contains(tablet));
+    }
 }
 
 /// The warning for a scheduled backup that this restore cancels.
 fn yielding_backup(catalog: &State, db: DbId, label: &str) -> Result<Option<String>> {
     let job = catalog.claim_database(db, label, Claim::Restore)?.and_then(|job| catalog.backups.get(&job));
     Ok(job.map(|job| format!("the scheduled backup {} is cancelled in favour of this restore", job.label)))
-}
-
-/// Refuses a global snapshot, and a snapshot of another database than `source`.
-fn check_source(info: &SnapshotInfo, label: &str, source: Option<&str>) -> Result<()> {
-    if info.is_global() {
-        return Err(Error::invalid(format!("snapshot {label} is a global snapshot; use RESTORE GLOBAL SNAPSHOT")));
-    }
-    if let Some(source) = source.filter(|source| *source != info.database) {
-        return Err(Error::invalid(format!(
-            "snapshot {label} is a backup of database '{}', not of '{source}'",
-            info.database
-        )));
-    }
-    Ok(())
 }
 
 /// Builds the RestoreObjs column of SHOW RESTORE.
@@ -271,16 +209,55 @@ fn target_database(
     }
 }
 
+/// `recovered` has the snapshot of a RESTORE ALL DATABASES, and the stored properties that record the database's role.
 fn with_provenance(
     properties: &BTreeMap<String, String>,
-    recovered: Option<&SnapshotInfo>,
+    recovered: Option<(&SnapshotInfo, &BTreeMap<String, String>)>,
 ) -> BTreeMap<String, String> {
-    let provenance = recovered.map(|info| Provenance {
-        cluster_id: info.cluster_id.clone(),
-        database_id: info.database_id,
-        at_ms: info.backup_time_ms,
-    });
-    properties.clone().into_iter().chain(provenance.map(|from| (RECOVERS_CLUSTER.to_owned(), from.encode()))).collect()
+    let mut properties = properties.clone();
+    if let Some((info, role)) = recovered {
+        let from = Provenance {
+            cluster_id: info.cluster_id.clone(),
+            database_id: info.database_id,
+            at_ms: info.backup_time_ms,
+        };
+        properties.insert(RECOVERS_CLUSTER.to_owned(), from.encode());
+        properties.extend(
+            migration::recovered_role(role).into_iter().map(|(key, value)| (format!("{RECOVERS_ROLE}{key}"), value)),
+        );
+    }
+    properties
+}
+
+fn cutover_warning(stored: &BTreeMap<String, String>, database: &str) -> Option<String> {
+    let (verb, target) = match Role::in_backup(stored)? {
+        Role::Moved(target) => ("was", target),
+        Role::Moving(target) => ("was being", target),
+        _ => return None,
+    };
+    Some(format!(
+        "database '{database}' {verb} cut over to {target}. This backup has none of the writes made there, and the restored tables take writes"
+    ))
+}
+
+/// Whether a standby's partition has the wanted number of replicas, and a working one of each tablet.
+fn may_stay(
+    context: &Context,
+    cluster: &plan::Cluster<'_>,
+    options: &Options,
+    old: &Partition,
+    meta: &PartitionMeta,
+) -> bool {
+    let is_readable = |tablet: &Tablet| {
+        tablet.replicas.iter().any(|backend| match context.backends.replica(tablet.id, *backend) {
+            Replica::At(version) => version == old.visible_version,
+            Replica::Unknown => context.backends.alive(*backend),
+            Replica::Missing | Replica::Bad => false,
+        })
+    };
+    !options.force_download
+        && plan::replicas(meta, None, "", options, cluster).is_ok_and(|wanted| wanted == old.replication_num)
+        && (old.visible_version == FIRST_VERSION || old.tablets.iter().all(is_readable))
 }
 
 /// Adds the replica count that SHOW RESTORE prints when the statement gave none.
@@ -380,74 +357,6 @@ fn view_warnings(
     let tables = wanted.tables.iter().map(|one| (one.table.name.as_str(), one.name.as_str()));
     let brought = tables.chain(wanted.views.iter().map(|one| (one.view.name.as_str(), one.name.as_str())));
     warnings::about_views(views, brought.collect(), &database.name, &stays)
-}
-
-/// Returns `error` if it shows damage. Fails if the repository is unmounted, because every object then seems to be missing.
-async fn damage_in<'e>(open: &coffer_repo::Repository, error: Option<&'e Error>) -> Result<Option<&'e Error>> {
-    let Some(damage) = error.filter(|error| sizes::is_damage(error)) else { return Ok(None) };
-    within("the repository", open.check_there()).await.map(|()| Some(damage))
-}
-
-/// The error from reading the first of a snapshot's manifest parts that is damaged.
-async fn damaged_manifest(open: &coffer_repo::Repository, snapshot: &SnapshotId) -> Result<Option<Error>> {
-    for part in within("the repository", open.read_info(snapshot)).await?.manifests {
-        match within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await {
-            Err(error) if damage_in(open, Some(&error)).await?.is_some() => return Ok(Some(error)),
-            read => drop(read?),
-        }
-    }
-    Ok(None)
-}
-
-struct SnapshotMetadata {
-    info: SnapshotInfo,
-    meta: SnapshotMeta,
-    listed: Option<Listed>,
-}
-
-impl SnapshotMetadata {
-    /// Describes a state in the archive as a snapshot whose only manifest part is that point.
-    fn advanced(mut self, archived: Option<Located>) -> SnapshotMetadata {
-        let Some(Located { point: Some(point), meta, database, properties, .. }) = archived else { return self };
-        let (bytes, tablets) = (self.info.manifests.iter().map(|part| part.bytes).sum(), self.info.totals.tablets);
-        self.info = SnapshotInfo {
-            database,
-            backup_time_ms: point.at_ms,
-            views: meta.views.iter().map(|view| ViewSummary { id: view.id, name: view.name.clone() }).collect(),
-            manifests: vec![ManifestRef { name: point.to_string(), bytes, tablets }],
-            // Local files are then reused only by hash: the backup history does not prove who wrote the later versions.
-            pack_prefix: String::new(),
-            ..self.info
-        };
-        if let Some((summary, properties)) =
-            self.listed.as_mut().and_then(|listed| listed.summary.as_mut()).zip(properties)
-        {
-            summary.database_properties = properties;
-        }
-        SnapshotMetadata { meta, ..self }
-    }
-}
-
-async fn read(
-    open: &coffer_repo::Repository,
-    snapshot: &SnapshotId,
-    mut listed: Option<Listed>,
-    findings: &mut Findings,
-) -> Result<SnapshotMetadata> {
-    let reading = async {
-        let info = open.read_info(snapshot).await?;
-        let meta = open.read_meta(&info).await;
-        if let Some(damage) = damage_in(open, meta.as_ref().err()).await? {
-            findings.add_damaged_snapshot(snapshot, damage);
-        }
-        let meta = meta?;
-        if listed.is_none() {
-            let of_label = open.summaries(vec![info.label.clone()]).await?;
-            listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
-        }
-        Ok::<_, Error>(SnapshotMetadata { info, meta, listed })
-    };
-    within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Proposes a prepared restore, creating its database first if that is missing.
 
+use super::load::{Loaded, load};
 use super::prepare;
-use super::prepare::Loaded;
 use super::request::RestoreRequest;
 use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
@@ -24,7 +24,7 @@ pub struct Accepted {
 
 /// Records the job. The reply names the snapshot unless the statement gave its timestamp.
 pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Accepted> {
-    record(context, prepare::load(context, request).await?).await?.confirm(context).await
+    record(context, load(context, request).await?).await?.confirm(context).await
 }
 
 /// A job that is in the log, but may not have its lease yet.
@@ -78,7 +78,7 @@ pub(crate) async fn record(context: &Context, loaded: Loaded<'_>) -> Result<Reco
     done.info
         .extend(prepared.archived_until_ms().map(|ms| format!(", with the archived changes up to {}", exact_time(ms))));
     done.warnings.clone_from(&prepared.new.warnings);
-    let created = context.meta.propose(Command::CreateRestore(prepared.new)).await?;
+    let created = context.meta.propose(prepare::command(prepared.new, prepared.pass)).await?;
     let job = if let Outcome::Created(job) = created { Some(JobId(job)) } else { None };
     Ok(Recorded { job, open: prepared.open, snapshot, done })
 }

@@ -11,7 +11,7 @@ use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1::Disk;
-use coffer_repo::{Repository, SnapshotId, SnapshotInfo, Totals};
+use coffer_repo::{Repository, SnapshotId, SnapshotInfo, TabletRecord, Totals};
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -28,6 +28,10 @@ pub struct Size {
 }
 
 impl Size {
+    pub(super) fn of(tablet: &TabletRecord) -> Size {
+        Size { bytes: tablet.bytes(), files: tablet.files().count() as u64 }
+    }
+
     fn plus(self, other: Size) -> Size {
         Size { bytes: self.bytes.saturating_add(other.bytes), files: self.files.saturating_add(other.files) }
     }
@@ -102,7 +106,7 @@ pub(crate) async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &s
     let mut part = open.tablets(snapshot, name).await?;
     let mut found = Vec::new();
     while let Some(tablet) = part.next().await? {
-        found.push((tablet.tablet_id, Size { bytes: tablet.bytes(), files: tablet.files().count() as u64 }));
+        found.push((tablet.tablet_id, Size::of(&tablet)));
     }
     Ok(found)
 }

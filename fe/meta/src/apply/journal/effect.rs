@@ -2,7 +2,7 @@
 
 use crate::apply::policy;
 use crate::command::write::Write;
-use crate::command::{Command, RestoreStep, ScheduleChange, UndoChange};
+use crate::command::{Command, MigrationChange, RestoreStep, ScheduleChange, UndoChange};
 use crate::definition::Definition;
 use crate::feature_version::RECOVERY_POINTS;
 use crate::state::State;
@@ -34,6 +34,8 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         Command::BeginTransaction { .. } | Command::Write(Write::CreateTableAs { .. }) | Command::CreateRestore(_) => {
             Effect::Begin
         }
+        _ if command.new_restore().is_some() => Effect::Begin,
+        _ if matches!(command.migration_change(), Some(MigrationChange::Backup(_))) => Effect::Backup,
         Command::MakeVisible { transaction, .. } => creation(transaction).unwrap_or(Effect::Publish(*transaction)),
         Command::CommitTransaction { transaction, .. } | Command::AbortTransaction { transaction, .. } => {
             creation(transaction)?

@@ -5,19 +5,20 @@ mod effect;
 mod overflow;
 mod time;
 
-use super::archive;
+use super::{archive, mirror};
 use crate::catalog::database::Database;
 use crate::catalog::history::{Author, Entry, History, Journal, Previous, retention_ms};
 use crate::catalog::map::Map;
+use crate::catalog::migration::stored;
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::command::{Command, Outcome};
 use crate::error::Result;
-use crate::feature_version::RECOVERY_POINTS;
+use crate::feature_version::{MIGRATIONS, RECOVERY_POINTS};
 use crate::limits::MAX_JOURNAL_WEIGHT;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId, TableId, TransactionId};
 use effect::Effect;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use time::restart;
 
@@ -108,7 +109,16 @@ fn pending_commit(state: &State, id: TransactionId) -> Option<Commit> {
 }
 
 fn new_entry(author: Author) -> Entry {
-    Entry { at_ms: 0, ahead_ms: 0, author, label: String::new(), rows: 0, tablets: 0, previous: Vec::new() }
+    Entry {
+        at_ms: 0,
+        ahead_ms: 0,
+        author,
+        label: String::new(),
+        rows: 0,
+        tablets: 0,
+        previous: Vec::new(),
+        predecessors: BTreeMap::new(),
+    }
 }
 
 fn dated(state: &mut State, db: DbId, entry: Entry, reading: Option<u64>) -> Entry {
@@ -121,6 +131,7 @@ fn entry_of_work(state: &mut State, id: u64) -> Entry {
     let mut entry = new_entry(state.history.authors.get(&id).cloned().unwrap_or_default());
     if let Some(job) = state.restores.get(&JobId(id)) {
         (entry.label, entry.author.kind) = (job.label.clone(), "RESTORE".to_owned());
+        entry.predecessors = mirror::predecessors(state, job.id);
     } else if let Some(Transaction { label, state: TransactionState::Visible { rows, .. }, .. }) =
         state.transactions.get(&TransactionId(id))
     {
@@ -143,7 +154,10 @@ fn record_catalog(state: &mut State, before: &Map<DbId, Database>, entry: &Entry
             Entry { previous: Vec::from_iter(new.is_none().then_some(Previous::Database)), ..entry.clone() };
         let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
         diff::describe(old, new, &mut entry);
-        if !entry.previous.is_empty() {
+        // A pass records its progress in properties that no backup stores. An idle one then adds nothing to an archive.
+        let is_bookkeeping = state.rules >= MIGRATIONS
+            && matches!(&entry.previous[..], [Previous::Properties(before)] if stored(before) == stored(&new.properties));
+        if !entry.previous.is_empty() && !is_bookkeeping {
             let entry = dated(state, *db, entry, reading);
             update_starts(&mut state.history, old, new, &entry);
             append(state, *db, entry);

@@ -93,7 +93,7 @@ fn redate_history(state: &mut State, redating: &Redating, now_ms: u64) {
 
 /// A backup with a future time would pass for the newest, and never become overdue.
 fn redate_backups(state: &mut State, redating: &Redating) {
-    state.backup_history.values_mut().for_each(|history| history.redate(|at_ms| redating.apply(at_ms)));
+    state.backup_histories_mut().for_each(|history| history.redate(|at_ms| redating.apply(at_ms)));
     for job in state.backups.values_mut().filter(|job| job.state == BackupState::Finished) {
         job.times.finished = redating.apply(job.times.finished);
     }

@@ -1,0 +1,200 @@
+//! Reads what the plan of a restore needs from the repository, and records damage that it finds.
+
+use super::mirror::Contents;
+use super::request::{Archived, RestoreRequest, no_info};
+use super::select::{Selected, SelectedView};
+use super::{select, sizes};
+use crate::context::Context;
+use crate::repository::findings::Findings;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::repositories::{numbered, within};
+use coffer_fe_cluster::timeouts::Timeouts;
+use coffer_fe_meta::catalog::database::{STANDBY_OWNER, portable};
+use coffer_fe_meta::catalog::migration::FOR_MIGRATION;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_repo::archive::Located;
+use coffer_repo::{
+    Content, Listed, LostPartitions, ManifestRef, SnapshotId, SnapshotInfo, SnapshotMeta, SnapshotSummary, ViewSummary,
+};
+use futures::FutureExt;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A request with everything that its plan needs from the repository.
+#[derive(Clone)]
+pub(crate) struct Loaded<'a> {
+    pub(super) request: RestoreRequest<'a>,
+    pub(super) open: coffer_repo::Repository,
+    pub(super) info: SnapshotInfo,
+    /// The database's properties in the snapshot.
+    pub(super) saved: BTreeMap<String, String>,
+    /// The stored properties that record whether another cluster takes the writes.
+    pub(crate) role: BTreeMap<String, String>,
+    /// Set for a standby.
+    pub(super) contents: Option<Contents>,
+    /// All definitions, if the statement asks for the whole database at a time.
+    pub(super) past: Option<SnapshotMeta>,
+    pub(super) selected: Vec<Selected>,
+    pub(super) selected_views: Vec<SelectedView>,
+    pub(super) listing: Option<sizes::Listing>,
+}
+
+pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>) -> Result<Loaded<'a>> {
+    let (repository, mut findings) = (request.repository.clone(), Findings::default());
+    let open = match request.open.take() {
+        Some(open) => open,
+        None => within("the repository", context.open(&repository))
+            .await
+            .map_err(|error| no_info(request.snapshot.label(), &error))?,
+    };
+    let loaded = load_from(open.clone(), &context.config, request, &mut findings).boxed().await;
+    findings.record(context, &repository, &open).boxed().await?;
+    if loaded.as_ref().is_ok_and(|loaded| loaded.contents.is_some()) {
+        // A new leader must not take the standby's tablets for lost.
+        context.live_backends().await;
+    }
+    loaded
+}
+
+/// Like [`load`], but only reads.
+pub(crate) async fn load_from<'a>(
+    open: coffer_repo::Repository,
+    config: &Config,
+    mut request: RestoreRequest<'a>,
+    findings: &mut Findings,
+) -> Result<Loaded<'a>> {
+    let listed = request.listed.take();
+    let (located, archive) =
+        request.archived.take().map(|Archived { located, points, state }| (located, (points, state))).unzip();
+    let RestoreRequest { ref repository, ref snapshot, ref mut warnings, objects, source, is_whole_past, .. } = request;
+    let label = snapshot.label();
+    let SnapshotMetadata { info, meta, listed } = read(&open, snapshot, listed, findings).await?.advanced(located);
+    check_source(&info, label, source)?;
+    select::check_whole(&lost_partitions(listed.as_ref()), objects, label)?;
+    let role = stored_properties(listed, warnings);
+    warnings.extend(select::nothing_excluded(&meta, objects, label));
+    let past = is_whole_past.then(|| meta.clone());
+    let (mut selected, selected_views) = select::select(meta, objects, label)?;
+    selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
+    let partitions = selected.iter().flat_map(|one| &one.table.partitions);
+    config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
+    let timeout = Duration::from_millis(Timeouts::current().repository_ms);
+    let (is_pass, mut contents) = (request.options.mirror && request.properties.contains_key(STANDBY_OWNER), None);
+    let listing = if is_pass && info.content == Content::All {
+        let reading = Contents::read(&open, &info, &selected, role.get(FOR_MIGRATION).map(String::as_str));
+        within("the repository", reading.boxed()).await.map(|(found, listing)| {
+            contents = Some(found);
+            Some(listing)
+        })
+    } else {
+        sizes::list(&open, &info, &selected, timeout).await
+    };
+    if let Some(damage) = damage_in(&open, listing.as_ref().err()).await? {
+        match archive {
+            None => findings.add_damaged_snapshot(snapshot, damage),
+            // The cause is either a record of the archive, or a manifest of the snapshot that the archive continues.
+            Some((mut points, state)) => {
+                if let Some(damage) = damaged_manifest(&open, snapshot).await? {
+                    points.add_unreadable_snapshot(snapshot.clone(), damage.message());
+                    findings.add_replay(&state, repository.id, points);
+                    return Err(damage);
+                }
+            }
+        }
+    }
+    let listing = listing.map_err(numbered)?;
+    Ok(Loaded { request, open, info, saved: portable(&role), role, contents, past, selected, selected_views, listing })
+}
+
+fn lost_partitions(listed: Option<&Listed>) -> LostPartitions {
+    listed.and_then(|one| one.summary.as_ref()).map(SnapshotSummary::lost_partitions).unwrap_or_default()
+}
+
+/// The database's properties in the snapshot. Warns about its known damage.
+fn stored_properties(listed: Option<Listed>, warnings: &mut Vec<String>) -> BTreeMap<String, String> {
+    let Some(Listed { entry, summary, health, .. }) = listed else { return BTreeMap::new() };
+    warnings.extend(health.damage().map(|damage| format!("snapshot {} has known damage: {damage}", entry.label)));
+    summary.map(|found| found.database_properties).unwrap_or_default()
+}
+
+/// Refuses a global snapshot, and a snapshot of another database than `source`.
+fn check_source(info: &SnapshotInfo, label: &str, source: Option<&str>) -> Result<()> {
+    if info.is_global() {
+        return Err(Error::invalid(format!("snapshot {label} is a global snapshot; use RESTORE GLOBAL SNAPSHOT")));
+    }
+    if let Some(source) = source.filter(|source| *source != info.database) {
+        return Err(Error::invalid(format!(
+            "snapshot {label} is a backup of database '{}', not of '{source}'",
+            info.database
+        )));
+    }
+    Ok(())
+}
+
+/// Returns `error` if it shows damage. Fails if the repository is unmounted, because every object then seems to be missing.
+async fn damage_in<'e>(open: &coffer_repo::Repository, error: Option<&'e Error>) -> Result<Option<&'e Error>> {
+    let Some(damage) = error.filter(|error| sizes::is_damage(error)) else { return Ok(None) };
+    within("the repository", open.check_there()).await.map(|()| Some(damage))
+}
+
+/// The error from reading the first of a snapshot's manifest parts that is damaged.
+async fn damaged_manifest(open: &coffer_repo::Repository, snapshot: &SnapshotId) -> Result<Option<Error>> {
+    for part in within("the repository", open.read_info(snapshot)).await?.manifests {
+        match within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await {
+            Err(error) if damage_in(open, Some(&error)).await?.is_some() => return Ok(Some(error)),
+            read => drop(read?),
+        }
+    }
+    Ok(None)
+}
+
+struct SnapshotMetadata {
+    info: SnapshotInfo,
+    meta: SnapshotMeta,
+    listed: Option<Listed>,
+}
+
+impl SnapshotMetadata {
+    /// Describes a state in the archive as a snapshot whose only manifest part is that point.
+    fn advanced(mut self, archived: Option<Located>) -> SnapshotMetadata {
+        let Some(Located { point: Some(point), meta, database, properties, .. }) = archived else { return self };
+        let (bytes, tablets) = (self.info.manifests.iter().map(|part| part.bytes).sum(), self.info.totals.tablets);
+        self.info = SnapshotInfo {
+            database,
+            backup_time_ms: point.at_ms,
+            views: meta.views.iter().map(|view| ViewSummary { id: view.id, name: view.name.clone() }).collect(),
+            manifests: vec![ManifestRef { name: point.to_string(), bytes, tablets }],
+            // Local files are then reused only by hash: the backup history does not prove who wrote the later versions.
+            pack_prefix: String::new(),
+            ..self.info
+        };
+        if let Some((summary, properties)) =
+            self.listed.as_mut().and_then(|listed| listed.summary.as_mut()).zip(properties)
+        {
+            summary.database_properties = properties;
+        }
+        SnapshotMetadata { meta, ..self }
+    }
+}
+
+async fn read(
+    open: &coffer_repo::Repository,
+    snapshot: &SnapshotId,
+    mut listed: Option<Listed>,
+    findings: &mut Findings,
+) -> Result<SnapshotMetadata> {
+    let reading = async {
+        let info = open.read_info(snapshot).await?;
+        let meta = open.read_meta(&info).await;
+        if let Some(damage) = damage_in(open, meta.as_ref().err()).await? {
+            findings.add_damaged_snapshot(snapshot, damage);
+        }
+        let meta = meta?;
+        if listed.is_none() {
+            let of_label = open.summaries(vec![info.label.clone()]).await?;
+            listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
+        }
+        Ok::<_, Error>(SnapshotMetadata { info, meta, listed })
+    };
+    within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
+}

@@ -1,0 +1,123 @@
+//! What the health of a database says about standbys and cutovers. Pure.
+
+use super::cause::Cause;
+use super::finding::{Finding, Status};
+use coffer_fe_meta::catalog::database::{Database, STANDBY_TIMESTAMP};
+use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
+use coffer_fe_meta::catalog::migration::Role;
+use coffer_fe_meta::state::State;
+
+/// A standby is behind once its lag exceeds this many of its usual intervals, and [`MIN_ALLOWED_LAG_S`].
+const ALLOWED_INTERVALS: u64 = 3;
+const MIN_ALLOWED_LAG_S: u64 = 300;
+/// The allowed lag until two passes have shown the interval.
+const FIRST_ALLOWED_LAG_S: u64 = 3_600;
+/// On a source, followed by a migration's id: the timestamp that its standby has reached, and the standby's address.
+const STANDBY_PREFIX: &str = "cofferctl.standby.";
+/// On a standby: the timestamp at which its migration began.
+const STANDBY_SINCE: &str = "cofferctl.since";
+
+/// How far a standby is behind its source. Times are in seconds.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Lag {
+    /// The recovery point, since 1970.
+    pub point_s: u64,
+    pub lag_s: u64,
+    /// The median time between consecutive passes. Only `cofferctl` knows the configured interval.
+    pub interval_s: Option<u64>,
+}
+
+impl Lag {
+    /// `None` until the standby's first pass has finished.
+    pub fn of_standby(state: &State, database: &Database, now_ms: u64) -> Option<Lag> {
+        let passes = state.restores.values().filter(|job| job.db == database.id && job.state == RestoreState::Finished);
+        Lag::new(database.properties.get(STANDBY_TIMESTAMP)?, passes.map(|job| job.timestamp.as_str()), now_ms)
+    }
+
+    fn new<'a>(timestamp: &str, passes: impl IntoIterator<Item = &'a str>, now_ms: u64) -> Option<Lag> {
+        let (point_s, passes) = (seconds(timestamp)?, Vec::from_iter(passes.into_iter().filter_map(seconds)));
+        Some(Lag { point_s, lag_s: (now_ms / 1_000).saturating_sub(point_s), interval_s: usual_interval(&passes) })
+    }
+
+    pub fn is_behind(self) -> bool {
+        self.lag_s
+            > self.interval_s.map_or(FIRST_ALLOWED_LAG_S, |usual| (usual * ALLOWED_INTERVALS).max(MIN_ALLOWED_LAG_S))
+    }
+
+    fn finding(self, text: String, advice: &str) -> Finding {
+        match self.is_behind() {
+            true => Finding::new(
+                Status::Warning,
+                Cause::StandbyBehind,
+                format!("{text}. Its passes have stopped or are slow{advice}"),
+            ),
+            false => Finding::note(Status::Empty, text),
+        }
+    }
+}
+
+/// A snapshot's timestamp in seconds since the epoch.
+fn seconds(timestamp: &str) -> Option<u64> {
+    u64::try_from(coffer_table::date_format::parse(timestamp, "%Y-%m-%d-%H-%i-%s")? / 1_000_000).ok()
+}
+
+fn usual_interval(passes: &[u64]) -> Option<u64> {
+    let mut gaps: Vec<u64> = passes.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+    gaps.sort_unstable();
+    gaps.get(gaps.len().checked_sub(1)? / 2).copied()
+}
+
+/// A mere note has the status `Empty`, which the caller raises if the database has a backup.
+pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<Finding> {
+    let mut found = Vec::new();
+    match Role::of(&database.properties) {
+        Some(Role::Moved(target)) => {
+            return vec![Finding::note(
+                Status::Empty,
+                format!("It has moved: it was cut over to {target}, and is read-only here"),
+            )];
+        }
+        Some(Role::Moving(target)) => {
+            let text =
+                format!("A cutover to {target} has paused its writes. If cofferctl migrate has ended, run it again");
+            found.push(Finding::new(Status::Ok, Cause::Paused, text));
+        }
+        Some(Role::Standby(source)) => found.push(match Lag::of_standby(state, database, now_ms) {
+            Some(lag) => lag.finding(format!("It is a standby of {source}, with a lag of {} s", lag.lag_s), ""),
+            None => {
+                let text = format!("It is a standby of {source}, and no pass has finished");
+                match database.properties.get(STANDBY_SINCE).and_then(|since| Lag::new(since, [], now_ms)) {
+                    Some(waited) => waited.finding(text, ""),
+                    None => Finding::new(Status::Ok, Cause::Paused, format!("{text}; run cofferctl migrate --follow")),
+                }
+            }
+        }),
+        _ => {}
+    }
+    found.extend(database.properties.iter().filter_map(|(key, value)| {
+        let (migration, (timestamp, target)) = (key.strip_prefix(STANDBY_PREFIX)?, value.split_once(' ')?);
+        let passes = state.backups.values().filter(|job| job.db == database.id && job.state == BackupState::Finished);
+        let passes = passes.filter(|job| job.label.contains(migration)).map(|job| job.timestamp.as_str());
+        let lag = Lag::new(timestamp, passes, now_ms)?;
+        let advice =
+            format!(". If you gave it up, run ALTER DATABASE `{}` SET PROPERTIES ('{key}' = '')", database.name);
+        Some(lag.finding(format!("It has a standby at {target}, with a lag of {} s", lag.lag_s), &advice))
+    }));
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_long_outage_does_not_raise_the_allowed_lag() {
+        assert_eq!(
+            [&[7][..], &[0, 600, 90_000], &[0, 600, 1_200, 90_000]].map(usual_interval),
+            [None, Some(600), Some(600)]
+        );
+        let is_behind = |(lag_s, usual)| Lag { point_s: 0, lag_s, interval_s: Some(usual) }.is_behind();
+        assert_eq!([(1_800, 600), (1_801, 600), (299, 1)].map(is_behind), [false, true, false]);
+    }
+}
