@@ -4,7 +4,8 @@
 //! cluster, an impossible migration); 3 a migration finished but its source has changed since, or an import refused
 //! some tables; 4 a repository is damaged; 5 a repository's passphrase or key file is missing or wrong.
 //!
-//! This is a library only so that `coffer-bench` can share its local clusters, SQL sessions and TPC-H tables.
+//! This is a library only so that `coffer-bench` can share its local clusters, SQL sessions and TPC-H tables, and so
+//! that the simulation can run migrations.
 
 mod certs;
 mod cli;
@@ -22,6 +23,7 @@ mod report;
 mod repository;
 pub mod screen;
 mod secret;
+pub mod simulated;
 pub mod sql;
 pub mod tour;
 mod url;
@@ -32,6 +34,7 @@ use clap::{Parser, ValueEnum};
 use cluster::process::find_program;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
+use futures::future::BoxFuture;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
@@ -48,6 +51,19 @@ pub fn run_cofferctl() -> ExitCode {
         cli::Command::Run { program } => report(cluster::detach::exec_detached(&program).map(|()| ExitCode::SUCCESS)),
         command => run_to_exit(run(command)),
     }
+}
+
+/// Runs `cofferctl migrate` with these options on the current runtime, in a simulation.
+pub fn simulate_migration(host: &'static dyn simulated::Host, options: Vec<String>) -> BoxFuture<'static, ExitCode> {
+    simulated::install(host);
+    Box::pin(async move {
+        let line = ["cofferctl", "migrate"].map(str::to_owned).into_iter().chain(options);
+        report(match cli::Cli::try_parse_from(line).map(|parsed| parsed.command) {
+            Ok(cli::Command::Migrate(args)) => migrate::run(&args).await,
+            Ok(_) => Err(Error::bug("migrate was parsed as another command")),
+            Err(error) => Err(Error::invalid(error.to_string())),
+        })
+    })
 }
 
 /// Runs a command on a new runtime, prints its error if it fails, and returns the exit code.

@@ -92,6 +92,8 @@ impl Report {
             self.weakened.push(line(&["Time", "User", "Kind", "Repository", "Schedule", "Snapshot", "Detail"]));
         }
         match row.get("Kind") {
+            // A migration's snapshots protect nothing.
+            _ if row.get("Purpose") == "MIGRATION" => return,
             "RESTORE" => {
                 self.restored.push(line(&["Time", "User", "Outcome", "Repository", "Snapshot", "Database", "Detail"]))
             }

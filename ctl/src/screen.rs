@@ -19,7 +19,7 @@ pub fn line(text: &str) {
 }
 
 pub fn stdout_line(text: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{text}");
+    write_line(std::io::stdout().lock(), text);
 }
 
 pub(crate) fn json_error(error: &Error) {
@@ -27,7 +27,14 @@ pub(crate) fn json_error(error: &Error) {
 }
 
 pub fn stderr_line(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    write_line(std::io::stderr().lock(), text);
+}
+
+fn write_line(mut to: impl Write, text: &str) {
+    match crate::simulated::host() {
+        Some(host) => host.print(text),
+        None => _ = writeln!(to, "{text}"),
+    }
 }
 
 pub(crate) fn colours() -> bool {

@@ -7,7 +7,7 @@ use coffer_ddl::properties::quoted;
 use coffer_proto::messages::sql_error_reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use mysql_async::prelude::{Query, Queryable};
-use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, SslOpts, TextProtocol, Value};
+use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, ServerError, SslOpts, TextProtocol, Value};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -182,6 +182,15 @@ impl Session {
     }
 
     pub async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
+        if let Some(host) = crate::simulated::host() {
+            return match host.query(&self.login.address, statement).await {
+                Ok(rows) => Ok(rows.into_iter().map(|cells| Row { cells }).collect()),
+                Err((0, message)) => Err(failed(statement, &std::io::Error::other(message).into())),
+                Err((code, message)) => {
+                    Err(failed(statement, &ServerError { code, message, state: String::new() }.into()))
+                }
+            };
+        }
         let mut conn = self.live_connection().await?;
         match conn.query::<mysql_async::Row, _>(statement).await {
             Ok(rows) => {

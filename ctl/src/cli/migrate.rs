@@ -21,14 +21,14 @@ them can be run again, from any machine. Reports go to DIR/report.txt and DIR/re
 
 Exit codes: 0 both sides are equal, --follow was stopped, or --promote opened the standby; 1 failed, not equal, the target was
 changed, or the cutover was rolled back; 2 the checks refuse, nothing was done; 3 a single copy found no difference, but the
-source has changed since, so not everything could be compared.
+source has changed since, so not everything could be compared, or a database was created during the pause of --all-databases.
 
 Examples:
   cofferctl migrate --from mysql://root@old:9030 --to mysql://root@new:9030 --repository safe --database shop --dry-run
   COFFER_FROM_PASSWORD=... COFFER_TO_PASSWORD=... cofferctl migrate \\
       --from mysql://admin@old:9030 --to mysql://admin@new:9030 --repository safe --database shop --tables sales,stock
   cofferctl migrate --from mysql://old --to mysql://new --repository safe --database shop --accounts --follow --interval 10s
-  cofferctl migrate --from mysql://old --to mysql://new --repository safe --database shop --accounts --cutover --max-pause 30s
+  cofferctl migrate --from mysql://old --to mysql://new --repository safe --all-databases --accounts --cutover --max-pause 30s
   cofferctl migrate --to mysql://new --database shop --promote";
 
 #[derive(Debug, Args)]
@@ -58,9 +58,15 @@ pub(crate) struct MigrateArgs {
     /// The repository's name on the target. Default: the same as --repository.
     #[arg(long)]
     pub(crate) to_repository: Option<String>,
-    /// The database to migrate.
-    #[arg(long)]
-    pub(crate) database: String,
+    /// A database to migrate. May be repeated. `*` means --all-databases.
+    #[arg(long = "database", value_name = "DATABASE", required_unless_present = "all_databases")]
+    pub(crate) databases: Vec<String>,
+    /// Migrate every database of the source, also those that are created during --follow.
+    #[arg(long, conflicts_with_all = ["databases", "tables"])]
+    pub(crate) all_databases: bool,
+    /// How many databases are copied at a time.
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) parallel: u8,
     /// Only these tables, separated by commas. Default: the whole database.
     #[arg(long, value_delimiter = ',', conflicts_with = "mode")]
     pub(crate) tables: Vec<String>,
@@ -70,7 +76,7 @@ pub(crate) struct MigrateArgs {
     /// A property of RESTORE, key=value, such as replication_num=2. May be repeated.
     #[arg(long = "restore-property", value_parser = key_value)]
     pub(crate) restore_properties: Vec<(String, String)>,
-    /// Directory for the state and reports. Default: `coffer-migrate-<database>` in the current directory.
+    /// Directory for the state and reports. Default: `coffer-migrate-<database>`, or `coffer-migrate` for several.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// Keep the target up to date as a read-only standby, until stopped or until the standby is made writable.
@@ -100,6 +106,17 @@ pub(crate) struct MigrateArgs {
     /// Format of the final report. With JSON, a dry run or a refused run prints the plan.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
+}
+
+impl MigrateArgs {
+    /// Whether the output has the form for several databases, even if there is only one at the moment.
+    pub(crate) fn has_many(&self) -> bool {
+        self.databases.len() != 1 || self.is_for_all()
+    }
+
+    pub(crate) fn is_for_all(&self) -> bool {
+        self.all_databases || self.databases == ["*"]
+    }
 }
 
 /// Parse a duration with a unit, or a number of seconds.

@@ -6,7 +6,8 @@ use crate::sql::{Row, Session};
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
 use std::io::IsTerminal;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The initial poll interval; short, so that all states of a quick job are seen.
 const POLL_MIN: Duration = Duration::from_millis(20);
@@ -26,7 +27,12 @@ pub struct Ended {
 }
 
 pub async fn follow(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
-    until_end(session, show, what, &mut |_, _| {}).await
+    until_end(session, show, what, progress::spinner(what), &mut |_, _| {}).await
+}
+
+/// Like [`follow`], without a progress bar.
+pub(crate) async fn follow_quietly(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
+    until_end(session, show, what, ProgressBar::hidden(), &mut |_, _| {}).await
 }
 
 /// Like [`follow`], but prints progress lines to standard error if it is not a terminal.
@@ -39,7 +45,7 @@ pub(crate) async fn follow_with_progress(session: &mut Session, show: &str, what
             screen::stderr_line(&format!("{what}: {}", progress_line(row)));
         }
     };
-    until_end(session, show, what, &mut tell).await
+    until_end(session, show, what, progress::spinner(what), &mut tell).await
 }
 
 fn progress_line(row: &Row) -> String {
@@ -64,10 +70,10 @@ async fn until_end(
     session: &mut Session,
     show: &str,
     what: &str,
+    bar: ProgressBar,
     tell: &mut (dyn FnMut(&Row, bool) + Send),
 ) -> Result<Ended> {
     let begun = Instant::now();
-    let bar = progress::spinner(what);
     let mut last_state = String::new();
     let mut pause = POLL_MIN;
     let mut id: Option<String> = None;

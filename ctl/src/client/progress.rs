@@ -42,7 +42,9 @@ fn at(bar: &ProgressBar, done: u64, total: u64, template: &str) {
 
 fn bar(what: &str, total: u64, template: &str) -> ProgressBar {
     let bar = ProgressBar::new(total).with_style(style(template)).with_message(what.to_owned());
-    bar.enable_steady_tick(Duration::from_millis(250));
+    if !bar.is_hidden() {
+        bar.enable_steady_tick(Duration::from_millis(250));
+    }
     bar
 }
 

@@ -27,7 +27,7 @@ pub(super) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
 fn database(row: &Row, repeated: &[&Row]) -> Option<Finding> {
     let [name, status, cause] = ["DbName", "Status", "Cause"].map(|column| row.get(column));
     let level = match row.get("Verdict") {
-        "SAFE" | "EMPTY" => return None,
+        "SAFE" | "EMPTY" | "MOVED" => return None,
         "" if matches!(status, "OK" | "EMPTY") && cause.is_empty() => return None,
         "" if cause.split(',').chain([status]).all(|word| MILD.contains(&word)) => Level::Warning,
         "CHECK" | "UNPROTECTED" => Level::Warning,

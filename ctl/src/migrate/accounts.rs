@@ -16,7 +16,7 @@ pub(super) async fn copy(
     if source.snapshot(repository, label).await?.is_some() {
         source.drop_snapshot(repository, label).await?;
     }
-    source.query(&format!("BACKUP GLOBAL SNAPSHOT `{label}` TO `{repository}`")).await?;
+    source.start_backup(&request.database, &format!("BACKUP GLOBAL SNAPSHOT `{label}` TO `{repository}`"), &[]).await?;
     let restore = format!(
         "RESTORE GLOBAL SNAPSHOT `{label}` FROM `{}` PROPERTIES (\"content\" = \"accounts\")",
         request.to_repository

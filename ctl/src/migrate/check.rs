@@ -5,7 +5,6 @@ use super::plan::Partitions;
 use super::progress::State;
 use super::side::{Cluster, default_if_dropped};
 use super::snapshot::PartitionVersions;
-use crate::screen;
 use coffer_stdx::Result;
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ const WHOLE_TABLE_ATTEMPTS: usize = 2;
 pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &State) -> Result<Vec<Compared>> {
     let mut compared = Vec::new();
     for (table, snapshot) in &state.snapshot {
-        screen::stderr_line(&format!("comparing {}.{table}", state.request.database));
+        source.tell(&format!("comparing {}.{table}", state.request.database));
         let mut both = TableComparison { source, target, database: &state.request.database, table, snapshot };
         compared.extend(both.compare(state.before.get(table).map(|before| &before.columns)).await?);
     }

@@ -1,10 +1,12 @@
 //! Lists the objects that a database has or uses on the source and that a migration does not copy.
 
+use super::command::{Command, in_parallel};
 use super::database;
-use super::plan::Request;
+use super::plan::{Request, merge_entries};
 use super::side::Cluster;
 use crate::sql::Row;
 use coffer_stdx::Result;
+use futures::FutureExt;
 use std::collections::HashSet;
 
 /// Maximum number of names in one entry of the list.
@@ -18,13 +20,15 @@ pub(super) struct CopiedExtras {
 }
 
 /// Lists what was not copied, one line per kind of object. A failed query becomes a line, not a failed migration.
-pub(super) async fn list(
-    source: &mut Cluster,
-    target: &mut Cluster,
-    request: &Request,
-    carried: CopiedExtras,
-) -> Vec<String> {
-    let accounts = match carried.accounts {
+pub(super) async fn of_all(command: &Command<'_>, requests: &[&Request], carried: &CopiedExtras) -> Vec<String> {
+    let work = requests.iter().map(|request| list(command, request, carried).boxed()).collect();
+    let lists = in_parallel(command.args, work).await;
+    merge_entries(requests.iter().zip(&lists).map(|(request, entries)| (request.database.as_str(), &entries[..])))
+}
+
+async fn list(command: &Command<'_>, request: &Request, carried: &CopiedExtras) -> Vec<String> {
+    let (source, target) = (&mut command.source.clone(), &mut command.target.clone());
+    let accounts = match carried.accounts.clone() {
         Some(not_copied) => Ok(not_copied),
         None => accounts(source, target).await,
     };
@@ -113,7 +117,7 @@ async fn repositories(source: &mut Cluster, target: &mut Cluster, request: &Requ
 }
 
 async fn recycle_bin(source: &mut Cluster, database: &str) -> Result<Vec<String>> {
-    let databases = source.query("SHOW PROC '/dbs'").await?;
+    let databases = source.query("SHOW PROC '/jobs'").await?;
     let id = databases.iter().find(|row| row.get("DbName") == database).map(|row| row.get("DbId"));
     let rows = source.query("SHOW CATALOG RECYCLE BIN").await?;
     let dropped = rows.iter().filter(|row| Some(row.get("DbId")) == id);

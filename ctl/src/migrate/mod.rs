@@ -1,10 +1,13 @@
-//! `cofferctl migrate`: moves a database to another cluster through a repository.
+//! `cofferctl migrate`: moves databases to another cluster through a repository.
 //!
-//! `once` makes a single copy. `live` keeps a standby of a database that is accepting writes, and switches over to it.
+//! `copies` makes single copies. `live` keeps a standby of a database that is accepting writes, and switches over to it.
 
 mod accounts;
+mod board;
 mod check;
+mod command;
 mod compare;
+mod copies;
 mod database;
 mod left_behind;
 mod live;
@@ -19,11 +22,11 @@ mod side;
 mod snapshot;
 
 use crate::cli::MigrateArgs;
-use crate::sql::Login;
 use crate::url::login;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
-use plan::Request;
+use command::{Command, check_name};
+use futures::FutureExt;
 use side::Cluster;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,44 +34,24 @@ use std::process::ExitCode;
 pub(crate) async fn run(args: &MigrateArgs) -> Result<ExitCode> {
     let from = args.from.as_ref().map(|from| login(from, &args.from_password, args.from_ca.as_deref())).transpose()?;
     let to = login(&args.to, &args.to_password, args.to_ca.as_deref())?;
-    check_names(args)?;
-    let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(format!("coffer-migrate-{}", args.database)));
-    let dir = std::path::absolute(&dir).context(|| format!("directory {}", dir.display()))?;
-    if args.promote {
-        let source = from.map(|from| Cluster::new("source", from));
-        return live::promote::run(args, source, Cluster::new("target", to), &dir).await;
+    let optional = args.repository.iter().chain(&args.to_repository).chain(&args.tables).chain(&args.label);
+    optional.chain(&args.databases).try_for_each(|name| check_name(name))?;
+    if args.has_many() && !args.tables.is_empty() {
+        return Err(Error::invalid("--tables names the tables of one database; give only one --database"));
     }
-    let (Some(from), Some(repository)) = (from, &args.repository) else {
+    let suffix = if args.has_many() { String::new() } else { format!("-{}", args.databases[0]) };
+    let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from(format!("coffer-migrate{suffix}")));
+    let dir = &std::path::absolute(&dir).context(|| format!("directory {}", dir.display()))?;
+    let (source, target) = (from.map(|from| Cluster::new("source", from, args)), Cluster::new("target", to, args));
+    if args.promote {
+        return live::promote::run(args, source, target, dir).boxed().await;
+    }
+    let (Some(source), Some(repository)) = (source, &args.repository) else {
         return Err(Error::invalid("--from and --repository are required"));
     };
-    let request = request(args, repository, &from, &to);
-    let (source, target) = (Cluster::new("source", from), Cluster::new("target", to));
-    if args.follow || args.cutover {
-        return live::run(args, request, source, target, &dir).await;
+    let command = &Command { args, source, target, repository, dir };
+    if command.databases().await.map_err(side::denied_to_invalid)?.is_empty() {
+        return Err(Error::invalid("there is nothing to migrate: the source has no database; check --from"));
     }
-    once::run(args, request, source, target, &dir).await
-}
-
-/// Reject names that are empty or would break the quoting in SQL statements.
-fn check_names(args: &MigrateArgs) -> Result<()> {
-    let optional = args.repository.iter().chain(&args.to_repository).chain(&args.tables).chain(&args.label);
-    match optional.chain([&args.database]).find(|name| name.is_empty() || name.contains(['`', '"', '\\'])) {
-        Some(name) => Err(Error::invalid(format!(
-            "invalid name {name:?}: use a non-empty name without backticks, double quotes or backslashes"
-        ))),
-        None => Ok(()),
-    }
-}
-
-fn request(args: &MigrateArgs, repository: &str, from: &Login, to: &Login) -> Request {
-    let at = |login: &Login| format!("{}@{}", login.user, login.address);
-    Request {
-        from: at(from),
-        to: at(to),
-        repository: repository.to_owned(),
-        to_repository: args.to_repository.as_deref().unwrap_or(repository).to_owned(),
-        database: args.database.clone(),
-        tables: args.tables.clone(),
-        restore_properties: args.restore_properties.clone(),
-    }
+    if args.follow || args.cutover { live::run(command).boxed().await } else { copies::run(command).boxed().await }
 }

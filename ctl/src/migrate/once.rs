@@ -3,79 +3,16 @@
 //! Each step is recorded in DIR/state.json before its statement is sent, so rerunning the command resumes after any
 //! crash.
 
-use super::left_behind::{self, CopiedExtras};
-use super::plan::{self, Request};
+use super::command::{Command, Planned};
+use super::compare::Compared;
 use super::progress::{self, JobStats, JobStatus, Next, State, Step, TableBeforeBackup};
-use super::protection::Protection;
-use super::report::{self, Report, Verdict};
-use super::side::{Cluster, default_if_dropped, denied_to_invalid};
-use super::{accounts, check, database, probe, properties, snapshot};
-use crate::cli::{MigrateArgs, Output};
-use crate::client::{self, job, seconds_now};
-use crate::screen;
+use super::side::{Cluster, default_if_dropped};
+use super::{check, database, plan, probe, properties, report, snapshot};
+use crate::client::{self, seconds_now};
 use crate::sql::properties_clause;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
-
-/// Exit code of a migration that finished although its source changed after the snapshot.
-const EXIT_SOURCE_CHANGED: u8 = 3;
-/// Maximum length of the snapshot label prefix. Leaves room for `_accounts` within the label limit of 195 bytes.
-const MAX_LABEL_PREFIX_BYTES: usize = 185;
-
-pub(super) async fn run(
-    args: &MigrateArgs,
-    request: Request,
-    source: Cluster,
-    target: Cluster,
-    dir: &Path,
-) -> Result<ExitCode> {
-    let path = dir.join("state.json");
-    let mut run = Run { source, target, path };
-    let state = State::load(&run.path)?;
-    if let Some(state) = &state {
-        state.check_same_migration(&request, args.label.as_deref(), &run.path)?;
-        screen::stderr_line(&format!("going on with {} in {}", state.label, dir.display()));
-    }
-    let mut state = match state {
-        Some(state) => state,
-        None => {
-            let label = args.label.clone().unwrap_or_else(|| default_label(&args.database));
-            let plan = run.plan(&request, &label).await.map_err(denied_to_invalid)?;
-            let refused = !plan.objections.is_empty();
-            if refused || args.dry_run {
-                if matches!(args.output, Output::Json) {
-                    screen::line(&format!("{:#}", report::plan_json(&plan, &request, &label)));
-                }
-                return Ok(if refused { ExitCode::from(2) } else { ExitCode::SUCCESS });
-            }
-            fsx::create_dir(dir)?;
-            let state = State::new(request, label, &plan);
-            state.save(&run.path)?;
-            state
-        }
-    };
-    if args.dry_run {
-        return Err(Error::invalid(format!("{} is on its way already; --dry-run is for before", state.label)));
-    }
-    if state.request.restore_properties != args.restore_properties {
-        run.change_properties(&mut state, &args.restore_properties).await?;
-    }
-    run.advance(&mut state).await?;
-    let compared = check::all(&mut run.source, &mut run.target, &state).await?;
-    let none = JobStats::default();
-    let mut report = Report::new(&state, &none, &compared);
-    report.left_behind = run.finish(&state, args.accounts).await?;
-    report.protection = Protection::of(&mut run.source, &mut run.target, &state.request).await;
-    report::save(dir, &report, &report.text())?;
-    report::print(args.output, &report, &report.text())?;
-    Ok(match report.result {
-        Verdict::Equal => ExitCode::SUCCESS,
-        Verdict::Different | Verdict::TargetChanged => ExitCode::FAILURE,
-        Verdict::EqualButSourceWentOn | Verdict::NotCompared => ExitCode::from(EXIT_SOURCE_CHANGED),
-    })
-}
+use std::path::PathBuf;
 
 /// The default snapshot label. A long non-ASCII database name is truncated to fit the limit of 195 bytes.
 fn default_label(database: &str) -> String {
@@ -83,27 +20,70 @@ fn default_label(database: &str) -> String {
     format!("migrate_{}_{}", &database[..database.floor_char_boundary(MAX_DATABASE_BYTES)], seconds_now())
 }
 
-struct Run {
+pub(super) struct Run<'a> {
+    command: &'a Command<'a>,
     source: Cluster,
     target: Cluster,
     path: PathBuf,
+    /// The label that `--label` asks for.
+    label: Option<String>,
 }
 
-impl Run {
-    async fn plan(&mut self, request: &Request, label: &str) -> Result<plan::Plan> {
-        let database = &request.database;
+impl<'a> Run<'a> {
+    pub(super) fn new(command: &'a Command<'a>, database: &str) -> Run<'a> {
+        let suffix = if command.args.has_many() { format!("_{database}") } else { String::new() };
+        let (path, label) =
+            (command.dir.join(format!("state{suffix}.json")), command.args.label.clone().map(|label| label + &suffix));
+        Run { command, source: command.source.clone(), target: command.target.clone(), path, label }
+    }
+
+    /// The state that an earlier run has left.
+    pub(super) fn saved_state(&self, database: &str) -> Result<Option<State>> {
+        let Some(state) = State::load(&self.path)? else { return Ok(None) };
+        state.check_same_migration(&self.command.request(database), self.label.as_deref(), &self.path)?;
+        self.source.tell(&format!("going on with {} in {}", state.label, self.command.dir.display()));
+        Ok(Some(state))
+    }
+
+    /// Runs the remaining steps, and compares both sides.
+    pub(super) async fn copy(mut self, state: &mut State) -> Result<Vec<Compared>> {
+        fsx::create_dir(self.command.dir)?;
+        if state.tables.is_empty() {
+            // No state is saved, so the next run copies the tables that the database has by then.
+            self.tables_at_target(state).await?;
+            self.add_properties(&state.request.database).await?;
+        } else {
+            state.save(&self.path)?;
+            if state.request.restore_properties != self.command.args.restore_properties {
+                self.change_properties(state, &self.command.args.restore_properties).await?;
+            }
+            self.advance(state).await?;
+        }
+        check::all(&mut self.source, &mut self.target, state).await
+    }
+
+    pub(super) async fn plan(mut self, name: String) -> Result<Planned> {
+        let (request, label) =
+            (&self.command.request(&name), &self.label.clone().unwrap_or_else(|| default_label(&name)));
+        let (database, has_many) = (&request.database, self.command.args.has_many());
         let mut from = self.source.inspect(database, &request.repository).await?;
         let to = self.target.inspect(database, &request.to_repository).await?;
+        // Among many databases, one almost always has a scheduled backup running. Its copy then waits.
+        from.running_job.take_if(|_| has_many);
         let first = plan::plan(request, &from, &to);
         let read = first.tables.iter().filter(|name| !first.views.contains_key(*name)).cloned();
         from.unreadable = self.source.unreadable(database, &read.collect::<Vec<_>>()).await;
         if from.repository.as_ref().is_some_and(|place| matches!(place.error.as_str(), "" | "NULL")) {
             from.label_taken = self.source.snapshot(&request.repository, label).await?.is_some();
         }
-        let mut plan = plan::plan(request, &from, &to);
+        let mut plan = if has_many { plan::assess(request, &from, &to) } else { plan::plan(request, &from, &to) };
         probe::check_repositories(&mut plan, request, (&mut self.source, &from), (&mut self.target, &to)).await?;
-        screen::stderr_line(&report::plan(&plan, request, label));
-        Ok(plan)
+        Ok(Planned {
+            steps: report::steps_of_copy(request, label),
+            request: request.clone(),
+            label: label.clone(),
+            plan,
+        })
     }
 
     /// Change the restore properties, so that a rejected or failed restore can be retried with the same backup.
@@ -164,11 +144,17 @@ impl Run {
             self.record_step(state, Step::BackingUp)?;
             let tables: Vec<String> = state.tables.iter().map(|table| format!("`{table}`")).collect();
             let on = tables.join(", ");
-            self.source.query(&format!("BACKUP SNAPSHOT `{database}`.`{label}` TO `{repository}` ON ({on})")).await?;
+            self.source
+                .start_backup(
+                    &database,
+                    &format!("BACKUP SNAPSHOT `{database}`.`{label}` TO `{repository}` ON ({on})"),
+                    &[],
+                )
+                .await?;
         }
         if next != Next::Continue || seen == JobStatus::Finished {
-            let ended = job::follow_with_progress(&mut self.source.session, &show, "backup").await?;
-            state.backup = Some(JobStats::of(&ended.row));
+            let ended = self.source.follow(&show, "backup").await?;
+            state.backup = Some(JobStats::of(&ended));
         }
         let timestamp = self.source.snapshot(&repository, &label).await?;
         state.timestamp =
@@ -210,8 +196,8 @@ impl Run {
                 )));
             }
         }
-        let ended = job::follow_with_progress(&mut self.target.session, &show, "restore").await?;
-        state.restore = Some(JobStats::of(&ended.row));
+        let ended = self.target.follow(&show, "restore").await?;
+        state.restore = Some(JobStats::of(&ended));
         Ok(())
     }
 
@@ -223,17 +209,6 @@ impl Run {
             return Ok(());
         }
         self.target.query(&format!("ALTER DATABASE `{name}` SET{}", database::clause(&missing))).await.map(drop)
-    }
-
-    /// Copies the accounts if `with_accounts`, and returns a list of what the migration did not copy.
-    async fn finish(&mut self, state: &State, with_accounts: bool) -> Result<Vec<String>> {
-        let (source, target, request) = (&mut self.source, &mut self.target, &state.request);
-        let mut carried = CopiedExtras { accounts: None, labels: false };
-        if with_accounts {
-            let label = format!("{}_accounts", &state.label[..state.label.floor_char_boundary(MAX_LABEL_PREFIX_BYTES)]);
-            carried.accounts = Some(accounts::copy(source, target, request, &label).await?);
-        }
-        Ok(left_behind::list(source, target, request, carried).await)
     }
 
     /// Records the snapshot's partitions in `state`. Prefers the repository's listing, because the target's tables may
@@ -272,7 +247,7 @@ impl Run {
             request.to_repository,
             properties_clause(&properties)
         );
-        self.target.query(&statement).await.map(drop)
+        self.target.start_job(&request.database, &statement).await
     }
 }
 

@@ -89,6 +89,11 @@ pub(super) struct Plan {
     pub(super) bytes: u64,
     /// Bytes of all replicas at the target.
     pub(super) target_bytes: u64,
+    /// What the target has free, and what a standby already takes there.
+    #[serde(skip)]
+    pub(super) free_bytes: u64,
+    #[serde(skip)]
+    pub(super) held_bytes: u64,
     /// Reasons why the migration cannot run. It starts only if there are none.
     pub(super) objections: Vec<String>,
     pub(super) notes: Vec<String>,
@@ -112,8 +117,10 @@ pub(super) fn for_standby(request: &Request, from: &ClusterState, to: &ClusterSt
     );
     let tables = to.tables.as_mut().map(std::mem::take).unwrap_or_default();
     let partitions = tables.values().flat_map(BTreeMap::values);
-    to.free_bytes += partitions.map(|partition| partition.bytes * partition.replicas).sum::<u64>();
-    let mut plan = assess(request, &from, &to);
+    let (free_bytes, held_bytes) =
+        (to.free_bytes, partitions.map(|partition| partition.bytes * partition.replicas).sum());
+    to.free_bytes += held_bytes;
+    let mut plan = Plan { free_bytes, held_bytes, ..assess(request, &from, &to) };
     if !exists && !tables.is_empty() {
         plan.objections.push(format!(
             "database {0} has tables at the target and is not a standby. If it was promoted or cut over, it may hold newer writes than \
@@ -124,8 +131,50 @@ pub(super) fn for_standby(request: &Request, from: &ClusterState, to: &ClusterSt
     plan
 }
 
-fn assess(request: &Request, from: &ClusterState, to: &ClusterState) -> Plan {
-    let mut plan = Plan::default();
+/// The sum of the plans of several databases, each given with its name.
+pub(super) fn combined(plans: &[(&str, &Plan)]) -> Plan {
+    let sum = |of: fn(&Plan) -> u64| plans.iter().map(|(_, plan)| of(plan)).sum::<u64>();
+    let merged = |of: fn(&Plan) -> &[String]| merge_entries(plans.iter().map(|(name, plan)| (*name, of(plan))));
+    let views = plans
+        .iter()
+        .flat_map(|(name, plan)| plan.views.iter().map(move |(view, text)| (format!("{name}.{view}"), text.clone())));
+    let mut all = Plan {
+        tables: plans.iter().flat_map(|(_, plan)| plan.tables.clone()).collect(),
+        views: views.collect(),
+        partitions: sum(|plan| plan.partitions),
+        rows: sum(|plan| plan.rows),
+        bytes: sum(|plan| plan.bytes),
+        target_bytes: sum(|plan| plan.target_bytes),
+        free_bytes: plans.iter().map(|(_, plan)| plan.free_bytes).min().unwrap_or(0),
+        held_bytes: sum(|plan| plan.held_bytes),
+        objections: merged(|plan| &plan.objections),
+        notes: merged(|plan| &plan.notes),
+    };
+    all.objections.extend(lack_of_space(all.target_bytes, all.free_bytes + all.held_bytes));
+    all
+}
+
+/// Lists each text once, after the names of the databases that have it, unless all do.
+pub(super) fn merge_entries<'a>(by_database: impl ExactSizeIterator<Item = (&'a str, &'a [String])>) -> Vec<String> {
+    let (count, mut names, mut order) = (by_database.len(), BTreeMap::<&String, Vec<&str>>::new(), Vec::new());
+    for (name, text) in by_database.flat_map(|(name, texts)| texts.iter().map(move |text| (name, text))) {
+        order.extend((!names.contains_key(text)).then_some(text));
+        names.entry(text).or_default().push(name);
+    }
+    let line = |text: &String| {
+        if names[text].len() >= count { text.clone() } else { format!("{}: {text}", names[text].join(", ")) }
+    };
+    order.into_iter().map(line).collect()
+}
+
+fn lack_of_space(needed: u64, free: u64) -> Option<String> {
+    (needed > free / 100 * MAX_SPACE_PERCENT)
+        .then(|| format!("{} are needed at the target, {} are free", size(needed), size(free)))
+}
+
+/// Like [`plan`], but a database without tables is no objection.
+pub(super) fn assess(request: &Request, from: &ClusterState, to: &ClusterState) -> Plan {
+    let mut plan = Plan { free_bytes: to.free_bytes, ..Plan::default() };
     let database = &request.database;
     match &from.tables {
         None => plan.objections.push(format!("the source has no database {database}")),
@@ -211,10 +260,7 @@ fn objections(plan: &mut Plan, request: &Request, from: &ClusterState, to: &Clus
             taken.join(", ")
         ));
     }
-    if plan.target_bytes > to.free_bytes / 100 * MAX_SPACE_PERCENT {
-        let text = format!("{} are needed at the target, {} are free", size(plan.target_bytes), size(to.free_bytes));
-        plan.objections.push(text);
-    }
+    plan.objections.extend(lack_of_space(plan.target_bytes, to.free_bytes));
 }
 
 /// Describes both clusters' repositories, unless their locations are spelled alike.

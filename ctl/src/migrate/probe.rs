@@ -5,7 +5,7 @@
 
 use super::plan::{ClusterState, Plan, Request, differing_locations};
 use super::side::{Cluster, random_id};
-use crate::client::{self, job};
+use crate::client;
 use crate::screen;
 use coffer_stdx::Result;
 
@@ -19,7 +19,7 @@ pub(super) async fn check_repositories(
     let Some(locations) = differing_locations(from, to) else { return Ok(()) };
     if !plan.objections.is_empty() {
         plan.notes.push(format!("it was not checked whether these are one repository: {locations}"));
-    } else if is_shared(source, target, request).await? {
+    } else if *target.sees_repository.clone().get_or_try_init(|| is_shared(source, target, request)).await? {
         plan.notes.push(format!("a test snapshot shows that these are one repository: {locations}"));
     } else {
         plan.objections.push(format!(
@@ -34,8 +34,8 @@ async fn is_shared(source: &mut Cluster, target: &mut Cluster, request: &Request
     let (Request { database, repository, .. }, label) = (request, format!("migrate_probe_{}", random_id()));
     source.wait_until_idle(database).await?;
     let backup = format!("BACKUP SNAPSHOT `{database}`.`{label}` TO `{repository}`");
-    source.query(&format!(r#"{backup} PROPERTIES ("type" = "full", "content" = "metadata_only")"#)).await?;
-    job::follow(&mut source.session, &client::show_backup(database, &label), "backup").await?;
+    source.start_backup(database, &backup, &[("type", "full"), ("content", "metadata_only")]).await?;
+    source.follow(&client::show_backup(database, &label), "backup").await?;
     let seen = target.snapshot(&request.to_repository, &label).await;
     if let Err(error) = source.drop_snapshot(repository, &label).await {
         screen::stderr_line(&format!("warning: snapshot {label} stays in the repository: {error}"));

@@ -1,21 +1,29 @@
 //! Finds out whether a schedule backs up the database on the target, and which statements bring the source's schedules there.
 
+use super::command::{Command, in_parallel};
 use super::plan::Request;
 use super::side::Cluster;
 use crate::sql::Row;
 use coffer_ddl::properties::quoted;
 use coffer_mysql::quote_identifier;
 use coffer_stdx::{Error, Result};
+use futures::FutureExt;
 use serde::Serialize;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The `Database` of a schedule FOR ALL DATABASES.
 const ALL: &str = "*";
+/// The target's schedules back up a standby when it is opened. The report waits this long for that.
+const BACKUP_WAIT: Duration = Duration::from_secs(10);
+const BACKUP_POLL: Duration = Duration::from_millis(200);
 
 /// The statements come from SHOW CREATE, which masks secrets.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Protection {
-    /// Whether the target has a backup, and an active schedule for the whole database; `None` if that could not be read.
+    /// Whether each database has an intact backup of what arrived, and an active schedule; `None` if that could not be read.
     is_protected: Option<bool>,
+    unprotected: Vec<String>,
     error: Option<String>,
     on_target: Vec<String>,
     /// These retire the schedules of this database.
@@ -80,10 +88,36 @@ fn mentions(repository: &str) -> [String; 2] {
 }
 
 impl Protection {
+    pub(super) async fn of(command: &Command<'_>, requests: &[&Request]) -> Protection {
+        let deadline = Instant::now() + if command.args.cutover { BACKUP_WAIT } else { Duration::ZERO };
+        let work = requests.iter().map(|request| Protection::of_one(command, request, deadline).boxed()).collect();
+        let (each, mut all) = (in_parallel(command.args, work).await, Protection::default());
+        let is_known = !each.is_empty() && each.iter().all(|one| one.is_protected.is_some());
+        for (request, one) in requests.iter().zip(each) {
+            all.unprotected.extend((one.is_protected == Some(false)).then(|| request.database.clone()));
+            all.error = all.error.or(one.error);
+            for (known, mut new) in [
+                (&mut all.on_target, one.on_target),
+                (&mut all.on_source, one.on_source),
+                (&mut all.on_source_after_all, one.on_source_after_all),
+            ] {
+                new.retain(|statement| !known.contains(statement));
+                known.extend(new);
+            }
+        }
+        all.is_protected = if all.unprotected.is_empty() { is_known.then_some(true) } else { Some(false) };
+        all
+    }
+
+    /// Call this if the target may lack rows of the source.
+    pub(super) fn keep_source_schedules(&mut self) {
+        (self.on_source, self.on_source_after_all) = Default::default();
+    }
+
     /// A failed query becomes part of the result, because the database has moved by now.
-    pub(super) async fn of(source: &mut Cluster, target: &mut Cluster, request: &Request) -> Protection {
+    async fn of_one(command: &Command<'_>, request: &Request, deadline: Instant) -> Protection {
         let mut found = Protection::default();
-        match found.read(source, target, request).await {
+        match found.read(&mut command.source.clone(), &mut command.target.clone(), request, deadline).await {
             Ok(()) => found,
             Err(error) => {
                 Protection { is_protected: found.is_protected, error: Some(error.to_string()), ..Protection::default() }
@@ -91,11 +125,18 @@ impl Protection {
         }
     }
 
-    async fn read(&mut self, source: &mut Cluster, target: &mut Cluster, request: &Request) -> Result<()> {
+    async fn read(
+        &mut self,
+        source: &mut Cluster,
+        target: &mut Cluster,
+        request: &Request,
+        deadline: Instant,
+    ) -> Result<()> {
         let there = Definitions::read(target, &request.database).await?;
         let own = there.whole().max_by_key(|row| row.get("State") == "ACTIVE");
         let is_active = own.is_some_and(|row| row.get("State") == "ACTIVE");
-        let is_protected = *self.is_protected.insert(is_active && has_backup(target, &request.database).await?);
+        let is_protected =
+            *self.is_protected.insert(is_active && has_backup(target, &request.database, deadline).await?);
         let mut here = Definitions::read(source, &request.database).await?;
         // With --tables, the other tables stay at the source.
         for (row, _) in here.covering.iter().filter(|_| request.tables.is_empty()) {
@@ -138,7 +179,8 @@ impl Protection {
         if self.is_protected == Some(false) {
             let advice = if self.on_target.is_empty() { " Create a schedule with CREATE BACKUP SCHEDULE." } else { "" };
             lines.push(format!(
-                "The target is UNPROTECTED: the database has no backup or no active schedule there.{advice}"
+                "The target is UNPROTECTED: it has no intact, current backup or no active schedule for {}.{advice}",
+                self.unprotected.join(", ")
             ));
         }
         lines.extend(self.error.iter().map(|error| format!("The backup schedules could not be checked: {error}")));
@@ -164,7 +206,22 @@ async fn make_writable(target: &mut Cluster, repository: &Row) -> Result<Vec<Str
     Ok(vec![format!("DROP REPOSITORY {}", quote_identifier(name)), create])
 }
 
-async fn has_backup(target: &mut Cluster, database: &str) -> Result<bool> {
-    let rows = target.query("SHOW PROC '/protection'").await?;
-    Ok(rows.iter().any(|row| row.get("DbName") == database && !row.get("Cause").contains("UNPROTECTED")))
+/// Whether a healthy backup or archive has all that the last restore has brought.
+async fn has_backup(target: &mut Cluster, database: &str, deadline: Instant) -> Result<bool> {
+    let restores = target.query(&format!("SHOW RESTORE FROM `{database}`")).await?;
+    let id = |job: &Row| job.number("JobId").ok().filter(|_| job.get("State") == "FINISHED");
+    loop {
+        let rows = target.query(&format!("SHOW PROC {}", quoted(&format!("/protection/{database}")))).await?;
+        let is_healthy = |row: &&Row| matches!(row.get("Status"), "OK" | "EMPTY") && row.get("LeavesRowsOut") != "true";
+        let Some(health) = rows.first().filter(is_healthy) else { return Ok(false) };
+        let backups = target.query(&format!("SHOW BACKUP FROM `{database}`")).await?;
+        let newest = backups.iter().rfind(|job| job.get("SnapshotName") == health.get("Snapshot")).and_then(id);
+        let is_archived = !health.get("ArchiveRepository").is_empty() && health.get("LossSeconds") == "0";
+        let is_current =
+            is_archived || health.get("Status") == "EMPTY" || newest > restores.iter().filter_map(id).max();
+        if is_current || Instant::now() >= deadline {
+            return Ok(is_current);
+        }
+        tokio::time::sleep(BACKUP_POLL).await;
+    }
 }

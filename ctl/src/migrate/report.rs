@@ -11,13 +11,17 @@ use coffer_stdx::{Error, Result, fsx};
 use serde::Serialize;
 use std::path::Path;
 
+/// Exit code of a migration that finished although its source has changed meanwhile.
+pub(super) const EXIT_SOURCE_CHANGED: u8 = 3;
+
 /// Advice to print when the source changed after the snapshot.
 const CATCH_UP_ADVICE: &str = "\
 Do the same at the target. Or move those tables anew: stop their loads, drop or rename them at the target, and migrate
 with --tables, a new --dir and, if you gave one, a new --label. The same command again only compares.
 To move a database that is taking writes, use --cutover.";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// Best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Verdict {
     /// All partitions were compared and are equal.
@@ -48,7 +52,7 @@ impl Verdict {
         }
     }
 
-    fn word(self) -> &'static str {
+    pub(super) fn word(self) -> &'static str {
         match self {
             Verdict::Equal => "ALL EQUAL",
             Verdict::EqualButSourceWentOn => "EQUAL AS FAR AS COMPARED",
@@ -74,7 +78,9 @@ pub(super) struct Report<'a> {
     pub(super) rows: u64,
     /// Descriptions of the source's objects that the migration does not copy.
     pub(super) left_behind: Vec<String>,
-    pub(super) protection: Protection,
+    /// `None` in a report on several databases, which says this once for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) protection: Option<Protection>,
 }
 
 impl<'a> Report<'a> {
@@ -82,7 +88,11 @@ impl<'a> Report<'a> {
     pub(super) fn new(state: &'a State, none: &'a JobStats, partitions: &'a [Compared]) -> Report<'a> {
         let later: Vec<&Compared> = partitions.iter().filter(|one| one.outcome.source_changed()).collect();
         Report {
-            result: Verdict::of(partitions),
+            result: if state.tables.is_empty() && partitions.is_empty() {
+                Verdict::Equal
+            } else {
+                Verdict::of(partitions)
+            },
             request: &state.request,
             label: &state.label,
             timestamp: state.timestamp.as_deref().unwrap_or_default(),
@@ -92,7 +102,7 @@ impl<'a> Report<'a> {
             later,
             rows: partitions.iter().filter_map(|one| one.rows).sum(),
             left_behind: Vec::new(),
-            protection: Protection::default(),
+            protection: None,
         }
     }
 
@@ -140,7 +150,7 @@ impl<'a> Report<'a> {
             }
         }
         lines.extend(left_behind::lines(&self.left_behind));
-        lines.extend(self.protection.lines());
+        lines.extend(self.protection.iter().flat_map(Protection::lines));
         lines.extend(self.only_counted());
         let equal = self.partitions.iter().filter(|one| one.outcome == Outcome::Equal).count();
         let all = self.partitions.iter().filter(|one| one.partition != COLUMNS).count();
@@ -178,45 +188,51 @@ fn transfer_summary(what: &str, moved: &JobStats) -> String {
 }
 
 /// Writes `report.json` and `report.txt`.
-pub(super) fn save(dir: &Path, report: &impl Serialize, text: &str) -> Result<()> {
+pub(super) fn save(dir: &Path, json: &str, text: &str) -> Result<()> {
     fsx::create_dir(dir)?;
-    fsx::write_durably(&dir.join("report.json"), json(report)?.as_bytes())?;
+    fsx::write_durably(&dir.join("report.json"), json.as_bytes())?;
     fsx::write_durably(&dir.join("report.txt"), format!("{text}\n").as_bytes())
 }
 
-pub(super) fn print(output: Output, report: &impl Serialize, text: &str) -> Result<()> {
-    match output {
-        Output::Text => screen::line(text),
-        Output::Json => screen::line(&json(report)?),
+/// Writes `status.json`. A failure is only a warning.
+pub(super) fn save_status(dir: &Path, status: &serde_json::Value) {
+    let saved =
+        fsx::create_dir(dir).and_then(|()| fsx::write_durably(&dir.join("status.json"), status.to_string().as_bytes()));
+    if let Err(error) = saved {
+        screen::stderr_line(&format!("warning: {error}"));
     }
-    Ok(())
 }
 
-fn json(report: &impl Serialize) -> Result<String> {
+pub(super) fn now() -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(coffer_stdx::time::now_ms().cast_signed()).unwrap_or_default()
+}
+
+pub(super) fn print(output: Output, json: &str, text: &str) {
+    screen::line(if output == Output::Json { json } else { text });
+}
+
+pub(super) fn json(report: &impl Serialize) -> Result<String> {
     serde_json::to_string_pretty(report).map_err(|error| Error::bug(format!("report: {error}")))
 }
 
-/// The plan of a one-time copy, as text.
-pub(super) fn plan(plan: &Plan, request: &Request, label: &str) -> String {
-    let steps = [
+pub(super) fn steps_of_copy(request: &Request, label: &str) -> Vec<String> {
+    vec![
         format!("at {}: BACKUP SNAPSHOT {}.{label} TO {}", request.from, request.database, request.repository),
         format!("at {}: RESTORE SNAPSHOT {}.{label} FROM {}", request.to, request.database, request.to_repository),
         "compare rows and checksums of every column, list what was loaded after the snapshot".to_owned(),
-    ];
-    plan_with(plan, request, &steps)
+    ]
 }
 
-/// Formats a plan: the size of the database, the numbered `steps`, and the notes and objections.
-pub(super) fn plan_with(plan: &Plan, request: &Request, steps: &[String]) -> String {
+/// Formats a plan: the size of its `subject`, the numbered `steps`, and the notes and objections.
+pub(super) fn plan_with(plan: &Plan, subject: &str, steps: &[String]) -> String {
     let mut lines = vec![format!(
-        "{} tables, {} partitions, {} views, about {} rows and {} (with replicas at the target {}) of {}",
+        "{} tables, {} partitions, {} views, about {} rows and {} (with replicas at the target {}) of {subject}",
         plan.tables.len() - plan.views.len(),
         plan.partitions,
         plan.views.len(),
         plan.rows,
         size(plan.bytes),
-        size(plan.target_bytes),
-        request.database
+        size(plan.target_bytes)
     )];
     lines.extend((1..).zip(steps).map(|(number, step)| format!("  {number}. {step}")));
     lines.extend(plan.notes.iter().map(|note| format!("note: {note}")));
@@ -249,7 +265,8 @@ mod tests {
     }
 
     fn report_of(partitions: &[Compared]) -> (serde_json::Value, String, serde_json::Value) {
-        let mut state = State::new(request(), "l".to_owned(), &Plan::default());
+        let mut state =
+            State::new(request(), "l".to_owned(), &Plan { tables: vec!["t".to_owned()], ..Plan::default() });
         state.timestamp = Some("2026-01-01-00-00-00".to_owned());
         state.backup = Some(JobStats { bytes: 10 << 20, rows: 7, seconds: 2.0, warnings: String::new() });
         state.restore = Some(JobStats { warnings: "no dynamic partitions".to_owned(), ..JobStats::default() });
@@ -288,7 +305,7 @@ mod tests {
         };
         let json = plan_json(&found, &request(), "l");
         assert!(json["result"] == "refused" && json["plan"]["objections"][0] == "no", "{json}");
-        let text = plan(&found, &request(), "l");
+        let text = plan_with(&found, "d", &steps_of_copy(&request(), "l"));
         for part in ["BACKUP SNAPSHOT d.l TO r", "RESTORE SNAPSHOT d.l FROM r", "note: so", "CANNOT: no", "1 tables"] {
             assert!(text.contains(part), "{part}: {text}");
         }

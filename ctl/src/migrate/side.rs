@@ -1,36 +1,138 @@
-//! A session with the source or target cluster, and the queries that a migration sends to it.
+//! The sessions with the source or target cluster, and the queries that a migration sends to it.
 
 use super::compare::{Columns, Fingerprint};
 use super::database::{self, Properties};
 use super::plan::{ClusterState, Partition, Partitions, RepositoryStatus, parse_size};
 use super::progress::JobStatus;
+use crate::cli::MigrateArgs;
+use crate::client::job;
 use crate::screen;
 use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 const UNKNOWN_DATABASE: u16 = 1049;
+/// MySQL's error number for a feature that waits for the upgrade of other frontends.
+const NOT_SUPPORTED: u16 = 1235;
+/// How the refusal of a second job in a database begins. It has no error number of its own.
+const JOB_IS_RUNNING: &str = "Can only run one backup or restore job";
 const IDLE_POLL: Duration = Duration::from_millis(100);
 
-#[derive(Debug)]
+/// How much is printed about the work on one database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Nothing,
+    /// Progress bars on a terminal.
+    Bars,
+    /// Also progress lines elsewhere.
+    Lines,
+}
+
+/// Clones share their connections, so a thousand databases need only as many as are in use at once.
+#[derive(Debug, Clone)]
 pub(super) struct Cluster {
     /// `source` or `target`.
     pub(super) role: &'static str,
-    pub(super) session: Session,
+    login: Login,
+    idle: Arc<Mutex<Vec<Session>>>,
+    detail: Detail,
+    /// On the target: whether a probe has shown that it sees the source's repository.
+    pub(super) sees_repository: Arc<OnceCell<bool>>,
 }
 
 impl Cluster {
-    /// Create the session, which connects on its first statement.
-    pub(super) fn new(role: &'static str, login: Login) -> Cluster {
-        Cluster { role, session: Session::new(login) }
+    /// Connects on the first statement.
+    pub(super) fn new(role: &'static str, login: Login, args: &MigrateArgs) -> Cluster {
+        let detail = match args {
+            _ if args.has_many() => Detail::Nothing,
+            _ if args.follow || args.cutover => Detail::Bars,
+            _ => Detail::Lines,
+        };
+        Cluster { role, login, idle: Arc::default(), detail, sees_repository: Arc::default() }
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.login.address
+    }
+
+    /// `user@host:port`.
+    pub(super) fn account(&self) -> String {
+        format!("{}@{}", self.login.user, self.login.address)
+    }
+
+    /// Prints a line of progress, unless several databases share the display.
+    pub(super) fn tell(&self, text: &str) {
+        if self.detail != Detail::Nothing {
+            screen::stderr_line(text);
+        }
+    }
+
+    fn take_session(&self) -> Session {
+        self.idle
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop()
+            .unwrap_or_else(|| Session::new(self.login.clone()))
+    }
+
+    fn put_back(&self, session: Session) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(session);
+    }
+
+    /// Waits until the job that `show` lists has finished, and returns its row.
+    pub(super) async fn follow(&mut self, show: &str, what: &str) -> Result<Row> {
+        let mut session = self.take_session();
+        let ended = match self.detail {
+            Detail::Nothing => job::follow_quietly(&mut session, show, what).await,
+            Detail::Bars => job::follow(&mut session, show, what).await,
+            Detail::Lines => job::follow_with_progress(&mut session, show, what).await,
+        };
+        self.put_back(session);
+        Ok(ended?.row)
+    }
+
+    /// Sends a BACKUP or RESTORE. If a scheduled backup has just started in the database, sends it again after that.
+    pub(super) async fn start_job(&mut self, database: &str, statement: &str) -> Result<()> {
+        loop {
+            match self.query(statement).await {
+                Err(error) if error.message().contains(JOB_IS_RUNNING) => self.wait_until_idle(database).await?,
+                answer => return answer.map(drop),
+            }
+        }
+    }
+
+    /// Starts a backup that is marked as a migration's, unless the cluster runs release 0.3.0, which cannot mark it.
+    pub(super) async fn start_backup(&mut self, database: &str, head: &str, properties: &[(&str, &str)]) -> Result<()> {
+        let with = |properties: &[(&str, &str)]| match properties {
+            [] => head.to_owned(),
+            _ => format!("{head}{}", database::clause(&database::of(properties))),
+        };
+        match self.start_job(database, &with(&[properties, &[("purpose", "migration")]].concat())).await {
+            Err(error) if error.number() == NOT_SUPPORTED || error.message().ends_with("properties: [purpose]") => {
+                self.start_job(database, &with(properties)).await
+            }
+            started => started,
+        }
+    }
+
+    /// The databases that have tables of their own, or could have: not the attached snapshots.
+    pub(super) async fn databases(&mut self) -> Result<BTreeSet<String>> {
+        let (all, attached) = (self.query("SHOW DATABASES").await?, self.query("SHOW PROC '/attachments'").await?);
+        let mut names = BTreeSet::from_iter(all.iter().map(|row| row.get("Database").to_owned()));
+        names.retain(|name| name != "information_schema" && attached.iter().all(|row| row.get("DbName") != name));
+        Ok(names)
     }
 
     /// Run a statement. Errors are prefixed with the cluster's role.
     pub(super) async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
-        let role = self.role;
-        self.session.query(statement).await.map_err(|error| {
+        let (role, mut session) = (self.role, self.take_session());
+        let answer = Box::pin(session.query(statement)).await;
+        self.put_back(session);
+        answer.map_err(|error| {
             let hint = match error.kind() {
                 ErrorKind::Denied => "; a migration needs ADMIN and SELECT on the tables",
                 _ => "",
@@ -230,5 +332,5 @@ pub(super) fn denied_to_invalid(error: Error) -> Error {
 }
 
 pub(super) fn random_id() -> String {
-    format!("{:016x}", RandomState::new().hash_one(std::process::id()))
+    format!("{:016x}", RandomState::new().hash_one(()))
 }

@@ -5,7 +5,7 @@ use super::snapshot;
 use crate::cli::{HoldArgs, PruneArgs, ShowArgs};
 use crate::client::progress;
 use coffer_repo::log::Note;
-use coffer_repo::{DropPlan, Dropper, PruneItem, Remover, Repository, SnapshotId};
+use coffer_repo::{DropPlan, Dropper, PruneItem, Remover, Repository, SnapshotId, SnapshotSummary};
 use coffer_stdx::Result;
 use futures::future::BoxFuture;
 use indicatif::ProgressFinish;
@@ -50,11 +50,12 @@ impl Dropper for Tool {
     fn logged<'a>(
         &'a self,
         id: &'a SnapshotId,
-        database: String,
+        summary: Option<&SnapshotSummary>,
         work: BoxFuture<'a, Result<Vec<String>>>,
     ) -> BoxFuture<'a, Result<Vec<String>>> {
         let mut note = Note::new("DROP", id.label(), "By cofferctl".to_owned());
-        (note.database, note.weakens) = (database, self.weakens);
+        note.database = summary.map(|one| one.database.clone()).unwrap_or_default();
+        note.weakens = self.weakens && !summary.is_some_and(SnapshotSummary::is_for_migration);
         Box::pin(async move {
             let (warnings, logged) = self.log.noting(note, id, work).await;
             Ok(warnings?.into_iter().chain(log_warning(logged)).collect())

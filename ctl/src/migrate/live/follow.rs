@@ -1,180 +1,184 @@
-//! `--follow`: repeatedly copies the source to the standby and shows the lag, until stopped or the standby is writable.
+//! `--follow`: repeatedly copies each source database to its standby, until stopped or all standbys are writable.
+//!
+//! Each database has its own loop, so a long first pass does not hold up the others.
 
+use super::admission::{self, Admission};
+use super::cleanup::Sweeper;
+use super::display::{Display, Event};
 use super::link::{Link, inspect};
 use super::marks::{self, Obstacle};
 use super::pass::Pass;
-use super::recovery_point::RecoveryPoint;
-use crate::cli::{MigrateArgs, Output};
-use crate::migrate::database::Properties;
-use crate::migrate::left_behind;
+use super::periodic::Periodic;
+use crate::migrate::command::Command;
+use crate::migrate::left_behind::{self, CopiedExtras};
 use crate::migrate::side::denied_to_invalid;
 use crate::{interrupt, screen};
 use coffer_stdx::{ErrorKind, Result, fsx};
-use jiff::Timestamp;
-use serde::Serialize;
-use std::path::{Path, PathBuf};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::time::{Instant, sleep, sleep_until};
 
-/// Interval between PRUNE statements. PRUNE lists the whole repository, which is too costly after every backup.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Interval between status lines while a backup-and-restore pass is running.
 const STATUS_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry interval after a skipped or failed backup-and-restore pass. `--interval` applies instead if it is shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
-    let standby = link.target.properties(&args.database).await.map_err(denied_to_invalid)?;
-    if !marks::is_opened(&standby) {
-        link.prepare().await?;
-        fsx::create_dir(dir)?;
-        let mut display = Display { output: args.output, path: dir.join("status.json"), standby, passes: 0 };
-        match interrupt::run_until_signal(follow(&mut link, &mut display, args.interval)).await {
+pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, all: Vec<Link>) -> Result<ExitCode> {
+    let (args, display, mut links) = (command.args, Display::new(command), Vec::new());
+    for mut link in all {
+        let standby = link.target.properties(&link.request.database).await.map_err(denied_to_invalid)?;
+        if !marks::is_opened(&standby) {
+            display.observe(&link.request.database, standby);
+            links.push(link);
+        }
+    }
+    if !links.is_empty() {
+        admission::prepare(command, links.iter_mut().collect()).await?;
+        fsx::create_dir(command.dir)?;
+        let follower = Follower {
+            command,
+            display,
+            turns: Semaphore::new(args.parallel.into()),
+            sweeper: Sweeper::default(),
+            accounts: Periodic::new(if args.has_many() { args.interval } else { Duration::ZERO }),
+            left_behind: Mutex::default(),
+        };
+        match interrupt::run_until_signal(follower.follow_all(admission, links).map(Ok)).await {
             Err(error) if error.kind() == ErrorKind::Cancelled => {
                 screen::stderr_line("stopped; the target stays a standby");
                 return Ok(ExitCode::SUCCESS);
             }
             Err(error) => return Err(error),
-            Ok(StopReason::Superseded) => {
+            Ok(Obstacle::Superseded) => {
                 screen::stderr_line(
                     "cofferctl: another cofferctl migrate --follow has taken over the standby; run only one",
                 );
                 return Ok(args.superseded_exit_code.map_or(ExitCode::FAILURE, ExitCode::from));
             }
-            Ok(StopReason::Opened) => {}
+            Ok(_) => {}
         }
     }
     screen::stderr_line("the target has been opened for writes; there is nothing left to follow");
     Ok(ExitCode::SUCCESS)
 }
 
-/// Why `follow` returned: the standby was opened for writes, or a newer `--follow` process took it over.
-enum StopReason {
-    Opened,
-    Superseded,
+struct Follower<'a> {
+    command: &'a Command<'a>,
+    display: Display<'a>,
+    /// Limits the passes that run at once.
+    turns: Semaphore,
+    sweeper: Sweeper,
+    accounts: Periodic,
+    /// The entries that have been printed.
+    left_behind: Mutex<BTreeSet<String>>,
 }
 
-async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> Result<StopReason> {
-    let mut pruned: Option<Instant> = None;
-    loop {
-        let begun = Instant::now();
-        let seen = inspect(&mut link.target, &link.request.database).await;
-        let seen = seen.map(|standby| display.standby = standby);
-        let succeeded = match seen.map(|()| link.claim.obstacle(&display.standby)) {
-            Ok(Some(Obstacle::Opened)) => return Ok(StopReason::Opened),
-            Ok(Some(Obstacle::Superseded)) => return Ok(StopReason::Superseded),
-            Ok(Some(Obstacle::Cutover)) => {
-                display.show(&Event::Waiting);
-                false
+impl Follower<'_> {
+    /// Returns when every standby has been opened or taken over. The result is `Superseded` if any was taken over.
+    async fn follow_all(&self, admission: Admission<'_>, links: Vec<Link>) -> Obstacle {
+        let mut loops = FuturesUnordered::from_iter(links.into_iter().map(|link| self.follow(link).boxed()));
+        let ((sender, mut joining), mut reason) = (mpsc::channel(1), Obstacle::Opened);
+        let mut background = futures::future::join(self.find_new(admission, sender), self.display.refresh()).boxed();
+        while !loops.is_empty() {
+            tokio::select! {
+                Some(ended) = loops.next() => reason = if ended == Obstacle::Superseded { ended } else { reason },
+                Some(link) = joining.recv() => loops.push(self.follow(link).boxed()),
+                _ = &mut background => {}
             }
-            Err(error) => {
-                display.show(&Event::Failed { error: error.to_string() });
-                false
-            }
-            Ok(None) => {
-                let prune = pruned.is_none_or(|last| last.elapsed() >= PRUNE_INTERVAL);
-                if prune {
-                    pruned = Some(begun);
+        }
+        reason
+    }
+
+    /// Never returns.
+    async fn find_new(&self, mut admission: Admission<'_>, found: mpsc::Sender<Link>) {
+        loop {
+            sleep(self.command.args.interval.min(RETRY_AFTER)).await;
+            match admission.new_links().await {
+                Ok(links) => {
+                    for link in links {
+                        found.send(link).await.ok();
+                    }
                 }
-                attempt(link, display, prune).await
+                Err(error) => screen::stderr_line(&format!("warning: cannot look for new databases: {error}")),
+            }
+        }
+    }
+
+    async fn follow(&self, mut link: Link) -> Obstacle {
+        let (name, interval) = (link.request.database.clone(), self.command.args.interval);
+        loop {
+            let (turn, begun) = (self.turns.acquire().await, Instant::now());
+            let obstacle = inspect(&mut link.target, &name).await.map(|standby| {
+                let is_new = !link.is_prepared && !marks::is_opened(&standby);
+                let obstacle = link.claim.obstacle(&standby).filter(|found| !(is_new && *found == Obstacle::Opened));
+                self.display.observe(&name, standby);
+                obstacle
+            });
+            let mut succeeded = false;
+            match obstacle {
+                Ok(None) => succeeded = self.attempt(&mut link).await,
+                Ok(Some(Obstacle::Cutover)) => self.display.show(&name, Event::Waiting),
+                Ok(Some(obstacle)) => {
+                    self.display.remove(&name, obstacle);
+                    return obstacle;
+                }
+                Err(error) => self.display.show(&name, Event::Failed { error: error.to_string() }),
+            }
+            drop(turn);
+            sleep_until(begun + if succeeded { interval } else { interval.min(RETRY_AFTER) }).await;
+        }
+    }
+
+    /// Runs one backup-and-restore pass, shows its status and drops old snapshots. Returns whether the pass succeeded.
+    async fn attempt(&self, link: &mut Link) -> bool {
+        let name = link.request.database.clone();
+        let passed = {
+            let mut work = self.pass_with_accounts(link).boxed();
+            loop {
+                match tokio::time::timeout(STATUS_INTERVAL, &mut work).await {
+                    Ok(passed) => break passed,
+                    Err(_) => self.display.show(&name, Event::Copying),
+                }
             }
         };
-        let wait = if succeeded { interval } else { interval.min(RETRY_AFTER) };
-        tokio::time::sleep(wait.saturating_sub(begun.elapsed())).await;
-    }
-}
-
-/// Runs one backup-and-restore pass, shows its status and drops old snapshots. Returns whether the pass succeeded.
-async fn attempt(link: &mut Link, display: &mut Display, prune: bool) -> bool {
-    let passed = {
-        let mut work = std::pin::pin!(pass_with_accounts(link));
-        loop {
-            match tokio::time::timeout(STATUS_INTERVAL, &mut work).await {
-                Ok(passed) => break passed,
-                Err(_) => display.show(&Event::Copying),
+        if let Ok(standby) = inspect(&mut link.target, &name).await {
+            self.display.observe(&name, standby);
+        }
+        let succeeded = passed.is_ok();
+        match passed {
+            Ok((pass, accounts)) => {
+                self.display.show(&name, Event::Passed { pass });
+                if self.display.passes(&name) == 1 {
+                    self.print_left_behind(link, CopiedExtras { accounts, labels: true }).await;
+                }
             }
+            Err(error) => self.display.show(&name, Event::Failed { error: error.to_string() }),
         }
-    };
-    if let Ok(standby) = inspect(&mut link.target, &link.request.database).await {
-        display.standby = standby;
-    }
-    let succeeded = passed.is_ok();
-    display.passes += u64::from(succeeded);
-    display
-        .show(&passed.map_or_else(|error| Event::Failed { error: error.to_string() }, |pass| Event::Passed { pass }));
-    if succeeded && display.passes == 1 {
-        left_behind::lines(&link.left_behind().await).iter().for_each(|line| screen::stderr_line(line));
-    }
-    if link.claim.held {
-        link.clean_up(prune).await;
-    }
-    succeeded
-}
-
-async fn pass_with_accounts(link: &mut Link) -> Result<Pass> {
-    let pass = link.pass().await?;
-    link.copy_accounts().await?;
-    Ok(pass)
-}
-
-#[derive(Serialize)]
-#[serde(tag = "state", rename_all = "snake_case")]
-enum Event {
-    Passed {
-        pass: Pass,
-    },
-    Copying,
-    /// Waiting for a cutover to finish.
-    Waiting,
-    Failed {
-        error: String,
-    },
-}
-
-/// Prints status lines, and keeps the latest in a file for monitoring.
-struct Display {
-    output: Output,
-    path: PathBuf,
-    /// The target's properties, as last read successfully.
-    standby: Properties,
-    passes: u64,
-}
-
-#[derive(Serialize)]
-struct Status<'a> {
-    time: String,
-    passes: u64,
-    recovery_point: Option<RecoveryPoint>,
-    #[serde(flatten)]
-    event: &'a Event,
-}
-
-impl Display {
-    fn show(&self, event: &Event) {
-        let now = Timestamp::now();
-        let recovery_point = RecoveryPoint::of(&self.standby, now);
-        let status = Status { time: format!("{now:.0}"), passes: self.passes, recovery_point, event };
-        let json = serde_json::json!(status).to_string();
-        if let Err(error) = fsx::write_durably(&self.path, json.as_bytes()) {
-            screen::stderr_line(&format!("warning: {error}"));
+        if link.claim.held {
+            self.sweeper.clean_up(link).await;
+            self.sweeper.prune(self.command).await;
         }
-        screen::line(&if self.output == Output::Json { json } else { status.text() });
+        succeeded
     }
-}
 
-impl Status<'_> {
-    fn text(&self) -> String {
-        let lag = self.recovery_point.as_ref().map_or("no pass has finished".to_owned(), |point| {
-            format!("lag {} s (recovery point {})", point.lag_seconds, point.time)
-        });
-        match self.event {
-            Event::Passed { pass } => {
-                let warnings: String = pass.warnings.iter().map(|warning| format!("; warning: {warning}")).collect();
-                format!("{lag}; pass {}: {pass}{warnings}", self.passes)
-            }
-            Event::Copying => format!("{lag}; a pass is running"),
-            Event::Waiting => format!("{lag}; waiting for a cutover. If it was killed, run --cutover again"),
-            Event::Failed { error } => format!("{lag}; the pass failed and will be retried: {error}"),
+    /// With `--accounts`, also returns those that could not be copied.
+    async fn pass_with_accounts(&self, link: &mut Link) -> Result<(Pass, Option<Vec<String>>)> {
+        admission::prepare(self.command, vec![link]).await?;
+        let (pass, mut accounts) = (link.pass().await?, self.command.args.accounts.then(Vec::new));
+        if accounts.is_some() && self.accounts.take_turn() {
+            accounts = Some(link.copy_accounts().await?);
         }
+        Ok((pass, accounts))
+    }
+
+    async fn print_left_behind(&self, link: &Link, extras: CopiedExtras) {
+        let mut entries = left_behind::of_all(self.command, &[&link.request], &extras).await;
+        let mut printed = self.left_behind.lock().await;
+        entries.retain(|entry| printed.insert(entry.clone()));
+        left_behind::lines(&entries).iter().for_each(|line| screen::stderr_line(line));
     }
 }

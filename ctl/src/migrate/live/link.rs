@@ -1,14 +1,15 @@
 //! The two clusters of a live migration: the checks before it starts, and the creation of the standby.
 
-use super::marks::{self, Change, Claim, MIGRATION, OPENED, Role, SOURCE};
-use crate::cli::MigrateArgs;
-use crate::migrate::database::{Properties, STANDBY, get, is_on};
-use crate::migrate::left_behind::{self, CopiedExtras};
-use crate::migrate::plan::{self, Plan, Request};
-use crate::migrate::side::{Cluster, denied_to_invalid, random_id};
-use crate::migrate::{probe, report};
-use crate::screen;
+use super::marks::{self, Change, Claim, MIGRATION, MOVED_TO, OPENED, Role, SINCE, SOURCE, SOURCE_ADDRESS};
+use crate::migrate::command::{Command, Planned};
+use crate::migrate::database::{Properties, STANDBY, get, is_on, of};
+use crate::migrate::plan::{self, Request};
+use crate::migrate::probe;
+use crate::migrate::side::{Cluster, random_id};
+use coffer_repo::layout::timestamp_text;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Maximum length of the snapshot label prefix. Leaves room for two ids within the label limit of 195 bytes.
@@ -24,38 +25,33 @@ pub(super) struct Link {
     pub(super) request: Request,
     pub(super) claim: Claim,
     pub(super) label_prefix: String,
-    /// With `--accounts`: the accounts that the latest `copy_accounts` could not copy.
-    pub(super) accounts: Option<Vec<String>>,
     /// The label of the latest snapshot that this process started.
     pub(super) latest_label: String,
-    is_prepared: bool,
-}
-
-pub(super) struct CheckedPlan {
-    pub(super) plan: Plan,
-    identity: String,
-    target: Properties,
+    /// The labels of this migration that may be in the repository.
+    pub(super) written: BTreeSet<String>,
+    /// The source's identity and the target's properties, as `plan` has found them.
+    planned: (String, Properties),
+    pub(super) is_prepared: bool,
 }
 
 impl Link {
-    pub(super) fn new(args: &MigrateArgs, request: Request, source: Cluster, target: Cluster, role: Role) -> Link {
-        let mut label_start = args.label.clone().unwrap_or_else(|| format!("migrate_{}", request.database));
-        label_start.truncate(label_start.floor_char_boundary(MAX_LABEL_PREFIX_BYTES));
-        let (claim, accounts) = (Claim::new(role, random_id()), args.accounts.then(Vec::new));
-        Link {
-            source,
-            target,
-            request,
-            claim,
-            label_prefix: label_start,
-            accounts,
-            latest_label: String::new(),
-            is_prepared: false,
-        }
+    pub(super) fn new(command: &Command<'_>, database: &str, claim: Claim) -> Link {
+        let mut label_prefix = command.args.label.clone().unwrap_or_else(|| format!("migrate_{database}"));
+        label_prefix.truncate(label_prefix.floor_char_boundary(MAX_LABEL_PREFIX_BYTES));
+        let (source, target, request) = (command.source.clone(), command.target.clone(), command.request(database));
+        let (latest_label, written, planned) = Default::default();
+        Link { source, target, request, claim, label_prefix, latest_label, written, planned, is_prepared: false }
     }
 
-    /// Checks both clusters and prints the plan. Changes nothing.
-    pub(super) async fn plan(&mut self) -> Result<CheckedPlan> {
+    /// Whether a cutover to this target has been committed.
+    pub(super) async fn has_moved(&mut self) -> Result<bool> {
+        let name = &self.request.database;
+        let (source, target) = (self.source.properties(name).await?, self.target.properties(name).await?);
+        Ok(source.get(MOVED_TO).is_some_and(|id| id == get(&target, MIGRATION)))
+    }
+
+    /// Checks both clusters. Changes no database.
+    pub(super) async fn plan(&mut self) -> Result<Planned> {
         let Link { source, target, request, .. } = self;
         let name = &request.database;
         let (from, to) =
@@ -92,26 +88,26 @@ impl Link {
             Role::Follower => "repeat that incrementally, and drop the older snapshots".to_owned(),
             Role::Cutover => "verify, make the source read-only, copy and verify the rest, open the target".to_owned(),
         });
-        screen::stderr_line(&report::plan_with(&plan, request, &steps));
-        Ok(CheckedPlan { plan, identity, target: there })
+        self.planned = (identity, there);
+        Ok(Planned { request: request.clone(), label: self.label_prefix.clone(), plan, steps })
     }
 
-    /// On the first call, runs the checks of `plan` and makes the target a standby of the source, unless it already is.
-    pub(super) async fn prepare(&mut self) -> Result<()> {
-        if self.is_prepared {
-            return Ok(());
-        }
-        let CheckedPlan { plan, identity, target } = self.plan().await.map_err(denied_to_invalid)?;
-        if !plan.objections.is_empty() {
-            return Err(Error::invalid(format!("the migration cannot start: {}", plan.objections.join("; "))));
-        }
+    /// Makes the target a standby of the source, unless it already is. Call this if `plan` has found no objection.
+    pub(super) async fn adopt(&mut self) -> Result<()> {
+        let (identity, target) = std::mem::take(&mut self.planned);
         let name = &self.request.database;
         if !(is_on(&target, STANDBY) && is_followed(&target)) {
             self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{name}`")).await?;
-            alter(&mut self.target, name, &marks::adopt(&target, &identity, &random_id())).await?;
+            let mut change = marks::adopt(&target, &identity, &random_id());
+            change.set.extend(of(&[(SOURCE_ADDRESS, self.source.address()), (SINCE, &timestamp_text(now_ms()))]));
+            alter(&mut self.target, name, &change).await?;
         }
         if !is_on(&target, STANDBY) && !self.target.query(&format!("SHOW TABLES FROM `{name}`")).await?.is_empty() {
-            let undo = Change::new(&target, &[], &[(STANDBY, ""), (MIGRATION, ""), (SOURCE, "")]);
+            let undo = Change::new(
+                &target,
+                &[],
+                &[(STANDBY, ""), (MIGRATION, ""), (SOURCE, ""), (SOURCE_ADDRESS, ""), (SINCE, "")],
+            );
             alter(&mut self.target, name, &undo).await?;
             return Err(Error::invalid(format!(
                 "a table was created in {name} at the target just now; drop it and run this again"
@@ -119,11 +115,6 @@ impl Link {
         }
         self.is_prepared = true;
         Ok(())
-    }
-
-    pub(super) async fn left_behind(&mut self) -> Vec<String> {
-        let carried = CopiedExtras { accounts: self.accounts.clone(), labels: true };
-        left_behind::list(&mut self.source, &mut self.target, &self.request, carried).await
     }
 }
 

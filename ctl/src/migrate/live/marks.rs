@@ -8,6 +8,11 @@ use crate::migrate::database::{
 pub(super) const MIGRATION: &str = "cofferctl.migration";
 /// On the target: the ids of the source's cluster and database.
 pub(super) const SOURCE: &str = "cofferctl.source";
+/// On the target, for its health: the source's address, and the timestamp at which the migration began.
+pub(super) const SOURCE_ADDRESS: &str = "cofferctl.source_address";
+pub(super) const SINCE: &str = "cofferctl.since";
+/// On the source, for its health, followed by a migration's id: the standby's timestamp and address.
+const STANDBY_PREFIX: &str = "cofferctl.standby.";
 /// On the target: the source's load labels with a `VisibleSequence` below this value have been sent.
 pub(super) const LABELS: &str = "cofferctl.labels";
 /// On the target: the job id of the last backup sent to it. The source stores the same id under the key from
@@ -24,8 +29,11 @@ const WAS_READ_ONLY: &str = "cofferctl.was_read_only";
 /// On the source: the migration id of the committed cutover. The cluster removes it when the source becomes writable.
 pub(super) const MOVED_TO: &str = "cofferctl.moved_to";
 
-/// On the source: the snapshot that the target held when the cutover was committed.
-const MOVED_SNAPSHOT: &str = "cofferctl.moved_snapshot";
+/// On the source: the snapshot that the target held when it was verified in the write pause.
+pub(super) const MOVED_SNAPSHOT: &str = "cofferctl.moved_snapshot";
+/// On the source, from the write pause on: the target's address, and the database that coordinates the cutover.
+pub(super) const MOVED_ADDRESS: &str = "cofferctl.moved_address";
+pub(super) const MOVED_WITH: &str = "cofferctl.moved_with";
 
 /// Whether the target's snapshot differs from the one it held when the cutover committed, as after a metadata recovery.
 pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool {
@@ -35,6 +43,11 @@ pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool 
 /// The key of the source property that records the job id of the last backup sent to `target`.
 pub(super) fn position_key(target: &Properties) -> String {
     format!("cofferctl.copied.{}", get(target, MIGRATION))
+}
+
+/// The key of the source property that says how far `target` has got.
+pub(super) fn standby_key(target: &Properties) -> String {
+    format!("{STANDBY_PREFIX}{}", get(target, MIGRATION))
 }
 
 /// Whether the source was rolled back to before the last snapshot sent to the standby.
@@ -110,7 +123,14 @@ pub(super) fn resume(source: &Properties, to: Phase, run: &str) -> Change {
     let mut change = Change::new(
         source,
         &[CUTOVER, READ_ONLY],
-        &[(CUTOVER, &to.mark(run)), (WAS_READ_ONLY, ""), (MOVED_TO, ""), (MOVED_SNAPSHOT, "")],
+        &[
+            (CUTOVER, &to.mark(run)),
+            (WAS_READ_ONLY, ""),
+            (MOVED_TO, ""),
+            (MOVED_SNAPSHOT, ""),
+            (MOVED_ADDRESS, ""),
+            (MOVED_WITH, ""),
+        ],
     );
     if phase(source).0 == Phase::Paused && !is_on(source, WAS_READ_ONLY) {
         change.set.insert(READ_ONLY.to_owned(), String::new());
@@ -130,8 +150,9 @@ pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Cha
         (MOVED_TO, get(target, MIGRATION)),
         (MOVED_SNAPSHOT, get(target, STANDBY_SNAPSHOT)),
         (WAS_READ_ONLY, ""),
+        (&*standby_key(target), ""),
     ];
-    Change::new(source, &[CUTOVER, READ_ONLY], &set)
+    Change::new(source, &[CUTOVER, READ_ONLY, MOVED_WITH], &set)
 }
 
 /// Makes `target` the standby of `source`, and clears the properties left by any earlier migration from or to it.
@@ -140,12 +161,21 @@ pub(super) fn adopt(target: &Properties, source: &str, migration: &str) -> Chang
     set.extend(
         [READ_ONLY, STANDBY_OWNER, LABELS, POSITION, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO].map(|key| (key, "")),
     );
-    set.extend([(MOVED_SNAPSHOT, ""), (STANDBY_SNAPSHOT, ""), (STANDBY_TIMESTAMP, "")]);
+    set.extend([MOVED_SNAPSHOT, MOVED_ADDRESS, MOVED_WITH, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP].map(|key| (key, "")));
+    set.extend(target.keys().filter(|key| key.starts_with(STANDBY_PREFIX)).map(|key| (key.as_str(), "")));
     Change::new(target, &[STANDBY, MIGRATION, OPENED], &set)
 }
 
 pub(super) fn open(target: &Properties, by: &str) -> Change {
-    let set = [(STANDBY, ""), (STANDBY_OWNER, ""), (LABELS, ""), (POSITION, ""), (OPENED, by)];
+    let set = [
+        (STANDBY, ""),
+        (STANDBY_OWNER, ""),
+        (LABELS, ""),
+        (POSITION, ""),
+        (SOURCE_ADDRESS, ""),
+        (SINCE, ""),
+        (OPENED, by),
+    ];
     Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &set)
 }
 

@@ -3,45 +3,45 @@
 //! There is no state file. All state is kept in properties of the two databases (`marks`), and every change is
 //! conditional on the values that were read, so a statement from a killed or superseded run is rejected.
 
+mod admission;
 mod cleanup;
 mod cutover;
+mod display;
 mod follow;
 mod labels;
 mod link;
 mod marks;
 mod pass;
+mod periodic;
 pub(super) mod promote;
 mod recovery_point;
 
-use super::plan::Request;
-use super::report;
-use super::side::{Cluster, denied_to_invalid};
-use crate::cli::{MigrateArgs, Output};
-use crate::screen;
-use coffer_stdx::Result;
-use link::Link;
-use marks::Role;
-use std::path::Path;
+use super::command::Command;
+use super::side::denied_to_invalid;
+use admission::Admission;
+use coffer_stdx::{Error, Result};
+use futures::FutureExt;
 use std::process::ExitCode;
 
-pub(super) async fn run(
-    args: &MigrateArgs,
-    request: Request,
-    source: Cluster,
-    target: Cluster,
-    dir: &Path,
-) -> Result<ExitCode> {
-    let role = if args.cutover { Role::Cutover } else { Role::Follower };
-    let mut link = Link::new(args, request, source, target, role);
-    if args.dry_run {
-        let plan = link.plan().await.map_err(denied_to_invalid)?.plan;
-        if args.output == Output::Json {
-            screen::line(&format!("{:#}", report::plan_json(&plan, &link.request, &link.label_prefix)));
-        }
-        return Ok(if plan.objections.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(2) });
+pub(super) async fn run(command: &Command<'_>) -> Result<ExitCode> {
+    let mut admission = Admission::new(command);
+    let mut links = admission.new_links().await.map_err(denied_to_invalid)?;
+    if links.is_empty() {
+        return Err(Error::invalid("there is nothing to migrate: every database was left out; check --from and --to"));
     }
-    match role {
-        Role::Cutover => cutover::run(args, link, dir).await,
-        Role::Follower => follow::run(args, link, dir).await,
+    if command.args.dry_run {
+        let mut unmoved = Vec::new();
+        for link in &mut links {
+            let is_done = command.args.has_many() && link.has_moved().await?;
+            unmoved.extend((!is_done).then_some(link));
+        }
+        let plans = admission::plan(command, &mut unmoved).await?;
+        let objections = command.review(&plans);
+        command.print_plans(&plans, &objections);
+        return Ok(if objections.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(2) });
+    }
+    match command.args.cutover {
+        true => cutover::run(command, admission, links).boxed().await,
+        false => follow::run(command, admission, links).boxed().await,
     }
 }

@@ -3,7 +3,7 @@
 use super::labels;
 use super::link::{Link, alter, rollback_message};
 use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, POSITION, SOURCE};
-use crate::client::{self, job};
+use crate::client;
 use crate::migrate::accounts;
 use crate::migrate::database::{self, Properties, STANDBY_OWNER, STANDBY_SNAPSHOT, get};
 use crate::migrate::plan::{Request, size};
@@ -12,7 +12,7 @@ use crate::migrate::side::random_id;
 use crate::sql::Row;
 use coffer_stdx::{Error, Result};
 use serde::Serialize;
-use std::time::Instant;
+use tokio::time::Instant;
 
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Pass {
@@ -51,7 +51,9 @@ impl Link {
         let restore = self.restore(&standby).await?;
         let mut change = Change::new(&standby, &[STANDBY_OWNER], &[(LABELS, &position.to_string())]);
         change.set.extend(database::changes(&self.source.properties(&name).await?, &standby));
-        alter(&mut self.target, &name, &change).await?;
+        let reached = format!("{} {}", restore.get("Timestamp"), self.target.address());
+        let told = Change::new(&Properties::new(), &[], &[(&marks::standby_key(&standby), &reached)]);
+        futures::try_join!(alter(&mut self.target, &name, &change), alter(&mut self.source, &name, &told))?;
         let warnings = [&backup, &restore].map(|row| JobStats::of(row).warnings);
         Ok(Pass {
             snapshot: self.latest_label.clone(),
@@ -64,13 +66,13 @@ impl Link {
         })
     }
 
-    pub(super) async fn copy_accounts(&mut self) -> Result<()> {
-        if self.accounts.is_some() {
-            let standby = self.target.properties(&self.request.database).await?;
-            let label = self.new_label(&standby);
-            self.accounts = Some(accounts::copy(&mut self.source, &mut self.target, &self.request, &label).await?);
-        }
-        Ok(())
+    /// Returns the accounts that could not be copied.
+    pub(super) async fn copy_accounts(&mut self) -> Result<Vec<String>> {
+        let standby = self.target.properties(&self.request.database).await?;
+        let label = self.new_label(&standby);
+        let not_copied = accounts::copy(&mut self.source, &mut self.target, &self.request, &label).await?;
+        self.written.remove(&label);
+        Ok(not_copied)
     }
 
     /// Fails if the source was recreated or rolled back: it must not overwrite the standby, which may be the only copy.
@@ -117,21 +119,23 @@ impl Link {
         let change = marks::set_owner(&standby, &self.claim.next_owner());
         alter(&mut self.target, name, &change).await?;
         self.claim.held = true;
+        self.written.extend(standby.get(STANDBY_SNAPSHOT).cloned());
         standby.extend(change.set);
         Ok(standby)
     }
 
-    fn new_label(&self, standby: &Properties) -> String {
-        format!("{}_{}_{}", self.label_prefix, get(standby, MIGRATION), random_id())
+    fn new_label(&mut self, standby: &Properties) -> String {
+        let label = format!("{}_{}_{}", self.label_prefix, get(standby, MIGRATION), random_id());
+        self.written.insert(label.clone());
+        label
     }
 
     async fn back_up(&mut self) -> Result<Row> {
         let (name, label, repository) = (&self.request.database, &self.latest_label, &self.request.repository);
-        let backup =
-            format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}` PROPERTIES (\"type\" = \"incremental\")");
-        self.source.query(&backup).await?;
+        let backup = format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}`");
+        self.source.start_backup(name, &backup, &[("type", "incremental")]).await?;
         let show = client::show_backup(name, label);
-        Ok(job::follow(&mut self.source.session, &show, "backup").await?.row)
+        self.source.follow(&show, "backup").await
     }
 
     async fn restore(&mut self, standby: &Properties) -> Result<Row> {
@@ -148,8 +152,8 @@ impl Link {
         properties.insert(STANDBY_OWNER.to_owned(), get(standby, STANDBY_OWNER).to_owned());
         let restore =
             format!("RESTORE SNAPSHOT `{name}`.`{label}` FROM `{repository}`{}", database::clause(&properties));
-        self.target.query(&restore).await?;
+        self.target.start_job(name, &restore).await?;
         let show = client::show_restore(name, label);
-        Ok(job::follow(&mut self.target.session, &show, "restore").await?.row)
+        self.target.follow(&show, "restore").await
     }
 }

@@ -4,12 +4,15 @@ use super::link::{alter, inspect};
 use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, MIGRATION, MOVED_TO, Phase, Role};
 use super::recovery_point::RecoveryPoint;
 use crate::cli::MigrateArgs;
+use crate::migrate::command::{check_name, in_parallel};
 use crate::migrate::database::{Properties, READ_ONLY, STANDBY, get, is_on};
 use crate::migrate::report;
 use crate::migrate::side::{Cluster, denied_to_invalid, random_id};
 use crate::screen;
 use coffer_stdx::{Error, ErrorKind, Result};
-use jiff::Timestamp;
+use futures::FutureExt;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -24,7 +27,43 @@ pub(in crate::migrate) async fn run(
     mut target: Cluster,
     dir: &Path,
 ) -> Result<ExitCode> {
-    let name = &args.database;
+    let mut names = BTreeSet::from_iter(args.databases.iter().filter(|_| !args.is_for_all()).cloned());
+    if args.is_for_all() {
+        for name in target.databases().await.map_err(denied_to_invalid)? {
+            check_name(&name)?;
+            let properties = target.properties(&name).await?;
+            names.extend((is_on(&properties, STANDBY) || marks::is_opened(&properties)).then_some(name));
+        }
+    }
+    if names.is_empty() {
+        return Err(Error::invalid("there is nothing to promote: the target has no standby; check --to"));
+    }
+    let each = |dry_run| {
+        let work = names.iter().map(|name| promote(name, source.clone(), target.clone(), dry_run).boxed());
+        in_parallel(args, work.collect()).map(Result::<(Vec<_>, Vec<_>)>::from_iter)
+    };
+    // None is opened if the checks refuse one.
+    if args.has_many() && !args.dry_run {
+        each(true).await?;
+    }
+    let (all, texts): (Vec<Value>, Vec<String>) = each(args.dry_run).await?;
+    let result =
+        all.iter().map(|one| &one["result"]).find(|result| *result != "already_open").unwrap_or(&all[0]["result"]);
+    let json =
+        report::json(&if args.has_many() { json!({"result": result, "databases": all}) } else { all[0].clone() })?;
+    let text = format!(
+        "{}\nLater loads are missing; sending them again with their labels is safe. Keep clients away from the old source if it returns.",
+        texts.join("\n")
+    );
+    report::print(args.output, &json, &text);
+    if result == "promoted" {
+        report::save(dir, &json, &text)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the database's part of the report.
+async fn promote(name: &str, source: Option<Cluster>, mut target: Cluster, dry_run: bool) -> Result<(Value, String)> {
     let standby = target.properties(name).await.map_err(denied_to_invalid)?;
     let is_standby = is_on(&standby, STANDBY);
     if !is_standby && !marks::is_opened(&standby) {
@@ -33,33 +72,27 @@ pub(in crate::migrate) async fn run(
     let mut point = recovery_point(&standby, name)?;
     if is_standby {
         if let Some(mut source) = source {
-            check_source(&mut source, name, &standby, args.dry_run).await?;
+            check_source(&mut source, name, &standby, dry_run).await?;
         }
-        if !args.dry_run {
+        if !dry_run {
             open(&mut target, name, &standby).await?;
             point = recovery_point(&target.properties(name).await?, name)?;
         }
     }
-    let (result, headline) = match (is_standby, args.dry_run) {
+    let (result, headline) = match (is_standby, dry_run) {
         (true, true) => ("possible", "would be opened for writes"),
         (true, false) => ("promoted", "is open for writes"),
         (false, _) => ("already_open", "was already open for writes"),
     };
     let text = format!(
-        "Database {name} {headline} on the target.\nRecovery point: {} ({} s ago), snapshot {}.\nLater loads are missing; \
-         sending them again with their labels is safe. Keep clients away from the old source if it returns.",
+        "Database {name} {headline} on the target.\nRecovery point: {} ({} s ago), snapshot {}.",
         point.time, point.lag_seconds, point.snapshot
     );
-    let json = serde_json::json!({ "result": result, "database": name, "recovery_point": point });
-    report::print(args.output, &json, &text)?;
-    if is_standby && !args.dry_run {
-        report::save(dir, &json, &text)?;
-    }
-    Ok(ExitCode::SUCCESS)
+    Ok((json!({ "result": result, "database": name, "recovery_point": point }), text))
 }
 
 fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
-    RecoveryPoint::of(standby, Timestamp::now()).ok_or_else(|| {
+    RecoveryPoint::of(standby, report::now()).ok_or_else(|| {
         Error::invalid(format!("cannot promote {name}: no pass has finished; restore it from a backup instead"))
     })
 }

@@ -5,13 +5,15 @@
 //! does. Replies can be lost, so each step is chosen from the properties that the clusters report.
 
 use crate::migrate::database::{Properties, STANDBY, get, is_on};
-use crate::migrate::live::marks::{self, BY_CUTOVER, Change, MIGRATION, MOVED_TO, OPENED, Phase, Role};
+use crate::migrate::live::marks::{self, BY_CUTOVER, Change, MIGRATION, MOVED_SNAPSHOT, MOVED_TO, OPENED, Phase, Role};
 use coffer_stdx::{Error, ErrorKind, Result};
 
 /// A cutover starts to roll back after this many failed steps, and abandons the rollback after as many again.
 const MAX_FAILURES: u32 = 60;
 /// A failed `Step::CatchUp` adds this many extra failures toward `MAX_FAILURES`.
 const CATCH_UP_FAILURE_WEIGHT: u32 = 12;
+const LACKS_LAST_PASS: &str = "the target lacks the last pass of this cutover, as after a metadata recovery, so it was not opened. Import newer \
+    metadata there, or set the source's property read_only to false and run the command again";
 
 /// The state observed before a step.
 #[derive(Debug)]
@@ -31,6 +33,8 @@ pub(super) enum Step {
     Pause(Change),
     /// Wait for the source's open loads, then run and verify the final backup-and-restore pass.
     LastPass,
+    /// Record on the source that the standby is verified, so that any run can commit once the coordinator has.
+    Prepare(Change),
     Commit(Change),
     /// Open the target for writes.
     Open(Change),
@@ -38,6 +42,20 @@ pub(super) enum Step {
     Release(Change),
     Wait,
     Finish(Outcome),
+}
+
+impl Step {
+    /// What the progress display says during the step, and after it.
+    pub(super) fn states(&self) -> [&'static str; 2] {
+        match self {
+            Step::CatchUp => ["copying", "caught_up"],
+            Step::Pause(_) => ["paused"; 2],
+            Step::LastPass => ["in_the_last_pass", "verified"],
+            Step::Prepare(_) => ["verified"; 2],
+            Step::Commit(_) | Step::Open(_) => ["opening"; 2],
+            Step::Resume(_) | Step::Release(_) | Step::Wait | Step::Finish(_) => ["waiting"; 2],
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +66,23 @@ pub(super) enum Outcome {
     RolledBack(String),
     /// This process can neither finish nor undo the cutover, for the given reason.
     Unfinished(String),
+}
+
+impl Outcome {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Outcome::Moved => "cut_over",
+            Outcome::RolledBack(_) => "rolled_back",
+            Outcome::Unfinished(_) => "unfinished",
+        }
+    }
+
+    pub(super) fn reason(&self) -> Option<&str> {
+        match self {
+            Outcome::Moved => None,
+            Outcome::RolledBack(reason) | Outcome::Unfinished(reason) => Some(reason),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +118,22 @@ impl Cutover {
         }
     }
 
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
+    /// Like [`Cutover::next`], for a paused source whose coordinator is committed.
+    pub(super) fn follow_commit(&mut self, source: &Properties, facts: &Facts) -> Step {
+        match (self.last_error.take(), &facts.target) {
+            (Some(error), _) => self.wait(&error),
+            (None, Err(error)) => self.wait(error.message()),
+            // The source was read before it was prepared.
+            _ if !source.contains_key(MOVED_SNAPSHOT) => self.wait("its cutover was committed without it"),
+            (None, Ok(target)) if marks::lacks_last_pass(source, target) => unfinished(LACKS_LAST_PASS),
+            (None, Ok(target)) => Step::Commit(marks::commit(source, target, marks::phase(source).1)),
+        }
+    }
+
     pub(super) fn record(&mut self, step: &Step, result: &Result<()>) {
         let is_final =
             |error: &Error| matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Invalid | ErrorKind::Denied);
@@ -95,6 +146,7 @@ impl Cutover {
             (Step::CatchUp, Err(error)) if is_final(error) => self.fail(error.message()),
             (_, Err(error)) => {
                 self.failed_steps += if *step == Step::CatchUp { CATCH_UP_FAILURE_WEIGHT } else { 0 };
+                self.stage = if *step == Step::CatchUp { Stage::CatchingUp } else { self.stage };
                 self.last_error = Some(error.message().to_owned());
             }
         }
@@ -118,6 +170,10 @@ impl Cutover {
                 "the target was opened for writes by something else. The source was left as it is; make sure that it takes no writes",
             ),
             (phase, run) if run == self.run => self.advance(phase, source, facts),
+            _ if self.stage > Stage::Starting && source.is_empty() => {
+                self.fail("the source database was dropped or renamed");
+                self.finish_rollback(facts)
+            }
             _ if self.stage > Stage::Starting => unfinished("another run of --cutover has taken over"),
             (phase, _) => match &facts.target {
                 // The target may have been promoted since an earlier run paused the source.
@@ -152,10 +208,9 @@ impl Cutover {
             Ok(target) if get(target, MIGRATION) != get(source, MOVED_TO) => {
                 unfinished("the source has been cut over to another target")
             }
-            Ok(target) if is_on(target, STANDBY) && marks::lacks_last_pass(source, target) => unfinished(
-                "the target lacks the last pass of this cutover, as after a metadata recovery, so it was not opened. Import newer \
-                 metadata there, or set the source's property read_only to false and run the command again",
-            ),
+            Ok(target) if is_on(target, STANDBY) && marks::lacks_last_pass(source, target) => {
+                unfinished(LACKS_LAST_PASS)
+            }
             Ok(target) if is_on(target, STANDBY) => Step::Open(marks::open(target, BY_CUTOVER)),
             Ok(_) => Step::Finish(Outcome::Moved),
         }
@@ -173,7 +228,7 @@ impl Cutover {
         }
     }
 
-    fn wait(&mut self, error: &str) -> Step {
+    pub(super) fn wait(&mut self, error: &str) -> Step {
         self.failed_steps += 1;
         if self.failed_steps >= MAX_FAILURES {
             if self.failure.is_some() {
@@ -185,7 +240,7 @@ impl Cutover {
     }
 }
 
-fn unfinished(reason: &str) -> Step {
+pub(super) fn unfinished(reason: &str) -> Step {
     Step::Finish(Outcome::Unfinished(reason.to_owned()))
 }
 

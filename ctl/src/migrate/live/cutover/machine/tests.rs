@@ -1,8 +1,10 @@
 //! A seeded simulation of two clusters, a writer, a `--follow` process, and cutovers that are killed, overlap and lose
 //! messages. There is no state file, so a killed cutover leaves nothing behind but its statements in flight.
 
+mod groups;
+
 use super::*;
-use crate::migrate::database::{READ_ONLY, STANDBY_OWNER, of};
+use crate::migrate::database::{READ_ONLY, STANDBY_OWNER, STANDBY_SNAPSHOT, of};
 use crate::migrate::live::marks::Claim;
 use coffer_stdx::testing::seeds;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -68,6 +70,7 @@ impl World {
             {
                 assert!(*rows >= self.target_rows, "the standby went back in time: {self:?}");
                 self.target_rows = *rows;
+                self.target.insert(STANDBY_SNAPSHOT.to_owned(), format!("rows_{rows}"));
             }
             Statement::Restore { .. } => return Err(Error::conflict("not the owner")),
         }
@@ -178,7 +181,7 @@ impl Run {
         let result = match &step {
             Step::Finish(outcome) => return Some(outcome.clone()),
             Step::Wait => Ok(()),
-            Step::Resume(change) | Step::Pause(change) | Step::Commit(change) => {
+            Step::Resume(change) | Step::Pause(change) | Step::Prepare(change) | Step::Commit(change) => {
                 world.send(Statement::Source(change.clone()))
             }
             Step::Open(change) | Step::Release(change) => world.send(Statement::Target(change.clone())),

@@ -1,0 +1,90 @@
+//! The steps of a cutover in one database.
+
+use super::machine::Step;
+use super::report::VerifiedPass;
+use super::verify::{Catalog, Verified};
+use crate::migrate::live::link::{Link, alter};
+use crate::migrate::live::marks::MOVED_ADDRESS;
+use coffer_stdx::{Error, Result};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// Time between checks for open loads.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// Timeout for a property change. After a timeout, the next read shows whether the change was applied.
+const ALTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Member {
+    pub(super) link: Link,
+    pub(super) passes: Vec<VerifiedPass>,
+    verified: Verified,
+    /// What the cutover is waiting for while writes are paused. Used in the `--max-pause` error.
+    activity: String,
+}
+
+impl Member {
+    pub(super) fn new(link: Link) -> Member {
+        Member { link, passes: Vec::new(), verified: Verified::default(), activity: String::new() }
+    }
+
+    pub(super) fn name(&self) -> &String {
+        &self.link.request.database
+    }
+
+    /// For `Step::CatchUp`, runs one pass.
+    pub(super) async fn perform(&mut self, step: &Step, paused_at: Option<Instant>, max_pause: Duration) -> Result<()> {
+        let address = self.link.target.address().to_owned();
+        let (cluster, change) = match step.clone() {
+            Step::Pause(mut change) => {
+                change.set.insert(MOVED_ADDRESS.to_owned(), address);
+                (&mut self.link.source, change)
+            }
+            Step::Resume(change) | Step::Prepare(change) | Step::Commit(change) => (&mut self.link.source, change),
+            Step::Open(change) | Step::Release(change) => (&mut self.link.target, change),
+            Step::CatchUp => return self.verified_pass(false).await,
+            Step::LastPass => return self.last_pass(paused_at.unwrap_or_else(Instant::now), max_pause).await,
+            Step::Wait | Step::Finish(_) => return Ok(()),
+        };
+        let late = format!("the {} did not answer within {} s", cluster.role, ALTER_TIMEOUT.as_secs());
+        timeout(ALTER_TIMEOUT, alter(cluster, &self.link.request.database, &change))
+            .await
+            .map_err(|_| Error::timeout(late))?
+    }
+
+    async fn last_pass(&mut self, paused_at: Instant, max_pause: Duration) -> Result<()> {
+        let work = async {
+            self.drain().await?;
+            "the last pass".clone_into(&mut self.activity);
+            self.verified_pass(true).await
+        };
+        let ended = timeout_at(paused_at + max_pause, work).await;
+        ended.map_err(|_| {
+            Error::timeout(format!(
+                "the pause exceeded --max-pause of {max_pause:?} while waiting for {}",
+                self.activity
+            ))
+        })?
+    }
+
+    /// Waits until every load is visible or aborted.
+    async fn drain(&mut self) -> Result<()> {
+        let show =
+            format!("SHOW TRANSACTION FROM `{}` WHERE status != \"VISIBLE\" AND status != \"ABORTED\"", self.name());
+        "open loads".clone_into(&mut self.activity);
+        while let Some(load) = self.link.source.query(&show).await?.pop() {
+            self.activity = format!("load {}, which is {}", load.get("Label"), load.get("TransactionStatus"));
+            sleep(DRAIN_POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn verified_pass(&mut self, in_pause: bool) -> Result<()> {
+        let source = Catalog::read(&mut self.link.source, &self.link.request.database).await?;
+        let pass = self.link.pass().await?;
+        let verified = self.verified.round(&mut self.link, &source, in_pause).await?;
+        let pass = VerifiedPass { pass, in_pause, verified };
+        self.link.source.tell(&pass.line(self.passes.len() + 1));
+        self.passes.push(pass);
+        Ok(())
+    }
+}
