@@ -18,6 +18,9 @@ pub(crate) struct Arguments {
     /// Lose the leader in each state of a job instead. Even seeds freeze it, and odd seeds cut it off.
     #[arg(long, conflicts_with = "days")]
     pub(crate) fail_overs: bool,
+    /// Migrate all databases to the other cluster instead, and in some seeds back.
+    #[arg(long, conflicts_with_all = ["days", "fail_overs", "prove"])]
+    pub(crate) migrations: bool,
     /// Plant these faults in turn, or all of them, and report the seeds needed to find each. Give the seeds first.
     #[arg(long, value_name = "FAULT", num_args = 0.., hide_possible_values = true)]
     #[arg(conflicts_with_all = ["plant", "trace", "twice", "recommended", "fail_overs", "days"])]
@@ -58,6 +61,7 @@ impl Arguments {
         let options = [
             (self.days > 0).then(|| format!("--days={}", self.days)),
             self.fail_overs.then(|| "--fail-overs".to_owned()),
+            self.migrations.then(|| "--migrations".to_owned()),
             self.plant.map(|plant| format!("--plant={plant}")),
             self.recommended.then(|| "--recommended".to_owned()),
             self.twice.then(|| "--twice".to_owned()),

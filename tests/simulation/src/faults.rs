@@ -80,6 +80,12 @@ impl<'a> Faults<'a> {
         Faults { world, random, enabled, lost_disks: Vec::new(), links: Vec::new(), stalled_ms: 0 }
     }
 
+    /// Leaves the stored objects alone.
+    pub(crate) fn without_damage(mut self) -> Faults<'a> {
+        self.enabled.retain(|fault| !matches!(fault, Fault::Rot | Fault::LostObject));
+        self
+    }
+
     /// One storm after another, until `is_over`.
     pub(crate) async fn run_storms(&mut self, is_over: impl Fn() -> bool) -> Result<()> {
         loop {

@@ -50,7 +50,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
         return Ok(false);
     }
     // The quotas are those of short seeds.
-    let shortfalls = if arguments.days > 0 || arguments.fail_overs { Vec::new() } else { totals.passed.shortfalls() };
+    let shortfalls = if arguments.days > 0 || arguments.fail_overs || arguments.migrations {
+        Vec::new()
+    } else {
+        totals.passed.shortfalls()
+    };
     shortfalls.iter().try_for_each(|shortfall| writeln!(out, "the batch FAILED: {shortfall}"))?;
     Ok(shortfalls.is_empty())
 }

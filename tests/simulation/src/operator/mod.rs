@@ -17,6 +17,7 @@ mod leftovers;
 mod listings;
 mod log;
 mod lost_tablets;
+pub(crate) mod migrations;
 mod notifications;
 mod points;
 mod recommended;

@@ -215,21 +215,21 @@ impl Operator<'_> {
         self.wait_for_jobs().await
     }
 
-    /// Often gives a schedule an archive that outlasts its snapshots, and often holds one of those.
-    pub(crate) async fn prepare_for_weeks(&self) -> Result<()> {
-        let Some(mut name) = self.any_schedule().await? else { return Ok(()) };
-        let mut is_held = self.random.percent(50);
+    /// Often gives a schedule an archive that outlasts its snapshots, and often holds one of those. Returns whether the
+    /// held one is the base of a new archive, which most other steps would give a later base.
+    pub(crate) async fn prepare_for_weeks(&self) -> Result<bool> {
+        let Some(mut name) = self.any_schedule().await? else { return Ok(false) };
+        let mut is_base = false;
         if !self.is_recommended && self.random.percent(80) {
             let mut changes = keep_properties("", [self.random.between(1, 2), 0, 0, 0, 0, 0]);
             changes.extend(properties(&[("continuous", "1 SECOND"), ("continuous_retention", "3 DAY")]));
-            changes.extend(properties(&[("verify_every", self.random.one_of(["", "5 DAY"]))]));
             if self.random.percent(50) {
+                changes.extend(properties(&[("verify_every", self.random.one_of(["", "5 DAY"]))]));
                 self.set_policy(&name, changes).await?;
             } else {
-                // The first snapshot of a new schedule is the base of its archive.
                 self.tell_schedules("DROP", "").await?;
                 self.schedule("ALL DATABASES", self.any_repository(), "CRON '@daily'", changes).await?;
-                (name, is_held) = (self.any_schedule().await?.context("the new schedule is not listed")?, true);
+                (name, is_base) = (self.any_schedule().await?.context("the new schedule is not listed")?, true);
             }
             self.run_schedules().await?;
         }
@@ -240,9 +240,9 @@ impl Operator<'_> {
             .iter()
             .rfind(|one| one.label.starts_with(&prefix) && one.is_whole() && !one.is_copy)
             .cloned();
-        match newest.filter(|_| is_held) {
-            Some(snapshot) => super::tolerate(self.set_hold(&snapshot).await).map(drop),
-            None => Ok(()),
+        if let Some(snapshot) = newest.filter(|_| is_base || self.random.percent(50)) {
+            super::tolerate(self.set_hold(&snapshot).await)?;
         }
+        Ok(is_base)
     }
 }

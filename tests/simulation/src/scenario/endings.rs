@@ -127,10 +127,10 @@ impl Scenario<'_> {
     async fn pass_weeks(&self, has_hourly_runs: bool) -> Result<()> {
         let [operator, other] = &self.operators;
         other.tell_schedules("PAUSE", "").await?;
-        operator.prepare_for_weeks().await?;
+        let holds_base = operator.prepare_for_weeks().await?;
         let calm_ms = clock::true_ms();
         for _ in 0..DAILY_RUNS {
-            operator.attempt(self.random.one_of(CHORES)).await?;
+            operator.attempt(if holds_base { Step::ReadHealth } else { self.random.one_of(CHORES) }).await?;
             operator.wait_for_jobs().await?;
             operator.attempt(Step::Insert).await?;
             self.pass(self.random.between(DAY_MS + MINUTE_MS, 2 * DAY_MS)).await?;

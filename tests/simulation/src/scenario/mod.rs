@@ -6,7 +6,7 @@ mod removals;
 use crate::arguments::Arguments;
 use crate::faults::Faults;
 use crate::model::DAY_MS;
-use crate::operator::{LeaderFault, Operator, Step};
+use crate::operator::{LeaderFault, Operator, Step, migrations};
 use crate::os::{bucket, clock, events};
 use crate::random::Random;
 use crate::trace;
@@ -50,6 +50,10 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     let mut faults = Faults::new(&world);
     try_join_all(world.clusters.iter().map(|cluster| cluster.form())).await?;
+    if arguments.migrations {
+        let operators = world.clusters.each_ref().map(|cluster| Operator::new(&world, cluster, true));
+        return Box::pin(migrations::run(&operators, &mut faults.without_damage())).await;
+    }
     let operators = world.clusters.each_ref().map(|cluster| {
         Operator::new(
             &world,

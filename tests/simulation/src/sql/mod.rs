@@ -1,7 +1,7 @@
 //! A MySQL client for the simulated network.
 
 mod planted;
-mod protocol;
+pub(crate) mod protocol;
 
 use crate::os::{clock, events};
 use crate::random::Random;

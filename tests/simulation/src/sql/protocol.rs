@@ -9,13 +9,18 @@ const PROTOCOL_41: u32 = 1 << 9;
 const SECURE_CONNECTION: u32 = 1 << 15;
 const UTF8MB4: u8 = 45;
 const COM_QUERY: u8 = 3;
+const COM_PING: u8 = 14;
 
 /// A row by column name. NULL is the text `NULL`, as in Coffer's own listings.
 pub(crate) type Row = BTreeMap<String, String>;
 
+/// A row in the order of its columns.
+pub(crate) type Cells = Vec<(String, Option<String>)>;
+
 #[derive(Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) rows: Vec<Row>,
+    pub(crate) cells: Vec<Cells>,
     /// The text that comes with an OK.
     pub(crate) info: String,
     pub(crate) warnings: u16,
@@ -43,7 +48,7 @@ impl From<io::Error> for Failed {
     }
 }
 
-pub(super) async fn log_in(address: String) -> Result<Socket, Failed> {
+pub(crate) async fn log_in(address: String) -> Result<Socket, Failed> {
     let mut socket = Socket::connect(&address).await?;
     read(&mut socket).await?;
     let capabilities = (PROTOCOL_41 | SECURE_CONNECTION).to_le_bytes();
@@ -52,9 +57,14 @@ pub(super) async fn log_in(address: String) -> Result<Socket, Failed> {
     Ok(socket)
 }
 
-pub(super) async fn query(socket: &mut Socket, statement: &str) -> Result<Answer, Failed> {
+pub(crate) async fn query(socket: &mut Socket, statement: &str) -> Result<Answer, Failed> {
     write(socket, 0, &[&[COM_QUERY], statement.as_bytes()].concat()).await?;
     read_answer(socket).await
+}
+
+pub(crate) async fn ping(socket: &mut Socket) -> Result<(), Failed> {
+    write(socket, 0, &[COM_PING]).await?;
+    read(socket).await.map(drop)
 }
 
 async fn write(socket: &mut Socket, sequence: u8, payload: &[u8]) -> io::Result<()> {
@@ -80,13 +90,17 @@ async fn read_answer(socket: &mut Socket) -> Result<Answer, Failed> {
         let _affected_and_last_id = (number(&mut rest), number(&mut rest));
         let (warnings, info) = (u16::from_le_bytes([rest[2], rest[3]]), &rest[4..]);
         let info = if info.is_empty() { String::new() } else { text(&mut { info }) };
-        return Ok(Answer { rows: Vec::new(), info, warnings });
+        return Ok(Answer { info, warnings, ..Answer::default() });
     }
     // A column's name follows its catalog, database and two table names.
     let name = |mut packet: &[u8]| [(); 5].map(|()| text(&mut packet))[4].clone();
     let columns: Vec<String> = until_end(socket).await?.iter().map(|packet| name(packet)).collect();
-    let row = |mut packet: &[u8]| columns.iter().map(|column| (column.clone(), text(&mut packet))).collect();
-    Ok(Answer { rows: until_end(socket).await?.iter().map(|packet| row(packet)).collect(), ..Answer::default() })
+    let row = |mut packet: &[u8]| columns.iter().map(|column| (column.clone(), cell(&mut packet))).collect();
+    let cells: Vec<Cells> = until_end(socket).await?.iter().map(|packet| row(packet)).collect();
+    let by_name = |row: &Cells| {
+        row.iter().cloned().map(|(name, value)| (name, value.unwrap_or_else(|| "NULL".to_owned()))).collect()
+    };
+    Ok(Answer { rows: cells.iter().map(by_name).collect(), cells, ..Answer::default() })
 }
 
 async fn until_end(socket: &mut Socket) -> Result<Vec<Vec<u8>>, Failed> {
@@ -112,7 +126,10 @@ fn number(bytes: &mut &[u8]) -> Option<usize> {
     Some(bytes.split_off(..width)?.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
 }
 
+fn cell(bytes: &mut &[u8]) -> Option<String> {
+    number(bytes).and_then(|length| bytes.split_off(..length)).map(|value| String::from_utf8_lossy(value).into())
+}
+
 fn text(bytes: &mut &[u8]) -> String {
-    let value = number(bytes).and_then(|length| bytes.split_off(..length));
-    value.map_or("NULL".to_owned(), |value| String::from_utf8_lossy(value).into())
+    cell(bytes).unwrap_or_default()
 }
