@@ -5,4 +5,7 @@ mod cutover;
 mod failback;
 mod failover;
 mod follow;
+mod identity;
+mod many;
 mod pair;
+mod roles;

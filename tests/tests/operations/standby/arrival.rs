@@ -1,12 +1,8 @@
 //! What a migration checks before it starts, and what it leaves the operator to do.
 
-use super::pair::{Pair, TIMEOUT};
+use super::pair::{Pair, TIMEOUT, attach, wait_for_schedules};
 use anyhow::ensure;
 use coffer_tests::{Outcome, eventually};
-
-fn attach(kind: &str, name: &str, location: &str) -> String {
-    format!("CREATE {kind} REPOSITORY {name} WITH BROKER local_broker ON LOCATION '{location}'")
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_statements_of_the_report_move_the_schedules() -> Outcome {
@@ -120,5 +116,24 @@ async fn a_schedule_that_has_not_run_protects_nothing_and_an_account_that_cannot
     for part in ["UNPROTECTED", "RUN BACKUP SCHEDULE `weekly`;", "CREATE BACKUP SCHEDULE `daily`", "'etl'@'127.%'"] {
         assert!(said.contains(part) && !said.contains(";;"), "{part}: {said}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_from_before_the_arrival_or_in_a_lost_repository_is_no_protection() -> Outcome {
+    let pair = Pair::local().await?;
+    let mut target = pair.target.sql();
+    target.run(&attach("", "own", &pair.location("own"))).await?;
+    target.run("CREATE DATABASE shop").await?;
+    target.run("CREATE TABLE shop.earlier AS SELECT 1 AS k").await?;
+    target.run("CREATE BACKUP SCHEDULE s FOR DATABASE shop TO own EVERY 1 WEEK").await?;
+    for is_protected in [false, true] {
+        target.run("RUN BACKUP SCHEDULE s").await?;
+        wait_for_schedules(&pair.target).await?;
+        pair.run(&[], 0).await?;
+        assert_eq!(pair.file("report.json")?["protection"]["is_protected"], is_protected);
+    }
+    std::fs::remove_dir_all(pair.location("own").replace("file://", ""))?;
+    assert!(pair.run(&[], 0).await?.contains("UNPROTECTED"));
     Ok(())
 }

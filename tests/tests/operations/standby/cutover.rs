@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
 /// Precommit a two-phase load. A cutover waits for the load, with the source read-only, until it is committed.
-async fn precommit(pair: &Pair, label: &str, first: u64) -> Outcome {
+pub(super) async fn precommit(pair: &Pair, label: &str, first: u64) -> Outcome {
     load(pair.source.frontend(), label)
         .header("two_phase_commit", "true")
         .must_succeed(csv(1, first, 10))
@@ -17,7 +17,7 @@ async fn precommit(pair: &Pair, label: &str, first: u64) -> Outcome {
         .map(drop)
 }
 
-async fn commit(pair: &Pair, label: &str) -> Outcome {
+pub(super) async fn commit(pair: &Pair, label: &str) -> Outcome {
     let headers = [("label", label), ("txn_operation", "commit")];
     let (_, answer) = end_load(pair.source.frontend(), "shop/_stream_load_2pc", "root", &headers).await?;
     ensure!(answer["status"] == "Success", "{answer}");

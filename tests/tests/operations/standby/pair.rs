@@ -44,7 +44,11 @@ impl Pair {
             std::fs::create_dir(&holds)?;
             let builder =
                 Cluster::builder().frontends(frontends).backends(2).config("fe", &format!("job_hold_dir = {holds:?}"));
-            builder.config("broker", &format!("local_roots = [{place:?}]")).start().await
+            builder
+                .timeout_ms("COFFER_PURGE_AFTER_MS", 100)
+                .config("broker", &format!("local_roots = [{place:?}]"))
+                .start()
+                .await
         };
         let (source, target) = tokio::try_join!(start("source"), start("target"))?;
         let local =
@@ -75,7 +79,8 @@ impl Pair {
         let [from, to] =
             [&self.source, &self.target].map(|cluster| format!("mysql://root@{}", cluster.frontend().mysql));
         command
-            .args(["migrate", "--from", &from, "--to", &to, "--repository", "r", "--database", "shop"])
+            .args(["migrate", "--from", &from, "--to", &to, "--repository", "r"])
+            .args(if options.contains(&"--all-databases") { ["--dir", TOOL_DIR] } else { ["--database", "shop"] })
             .args(options);
         command.current_dir(self.dir.path()).kill_on_drop(true);
         Ok(command)
@@ -170,6 +175,22 @@ pub(super) async fn job_reaches(cluster: &Cluster, kind: &str, state: &str) -> O
     eventually(&format!("a {kind} reaches {state}"), TIMEOUT, || async {
         let job = cluster.sql().query(&format!("SHOW {kind} FROM shop")).await?.pop().context("no job")?;
         ensure!(job.get("State") == state, "{}", job.get("State"));
+        Ok(())
+    })
+    .await
+}
+
+pub(super) fn attach(kind: &str, name: &str, location: &str) -> String {
+    format!("CREATE {kind} REPOSITORY {name} WITH BROKER local_broker ON LOCATION '{location}'")
+}
+
+/// Waits until every schedule has a backup and nothing left to do.
+pub(super) async fn wait_for_schedules(cluster: &Cluster) -> Outcome {
+    eventually("the schedules are idle", TIMEOUT, || async {
+        for row in cluster.sql().query("SHOW BACKUP SCHEDULES").await? {
+            let is_archived = ["0", "NULL"].contains(&row.get("ArchiveLag"));
+            ensure!(row.get("Activity") == "IDLE" && row.get("LastSnapshot") != "NULL" && is_archived, "{row:?}");
+        }
         Ok(())
     })
     .await
