@@ -557,6 +557,7 @@ fn a_removed_or_reordered_section_is_detected() {
     }
 }
 
+mod migrations;
 mod rules_13;
 mod rules_14;
 mod rules_15;
