@@ -1,7 +1,7 @@
 //! What all databases of one `cofferctl migrate` share: the options, the two clusters and the directory.
 
 use super::plan::{self, Plan, Request};
-use super::report;
+use super::preview;
 use super::side::Cluster;
 use crate::cli::{MigrateArgs, Output};
 use crate::screen;
@@ -74,7 +74,7 @@ impl Command<'_> {
     /// Prints the plans, and returns the reasons why they cannot all run.
     pub(super) fn review(&self, plans: &[Planned]) -> Vec<String> {
         if let ([one], false) = (plans, self.args.has_many()) {
-            screen::stderr_line(&report::plan_with(&one.plan, &one.request.database, &one.steps));
+            screen::stderr_line(&preview::plan_with(&one.plan, &one.request.database, &one.steps));
             return one.plan.objections.clone();
         }
         let Some(first) = plans.first() else { return Vec::new() };
@@ -84,13 +84,13 @@ impl Command<'_> {
             plans.len(),
             first.request.database
         );
-        screen::stderr_line(&report::plan_with(&all, &subject, &first.steps));
+        screen::stderr_line(&preview::plan_with(&all, &subject, &first.steps));
         all.objections
     }
 
     /// Prints the plans of a dry or refused run as JSON, if that is wanted.
     pub(super) fn print_plans(&self, plans: &[Planned], objections: &[String]) {
-        let each = Vec::from_iter(plans.iter().map(|one| report::plan_json(&one.plan, &one.request, &one.label)));
+        let each = Vec::from_iter(plans.iter().map(|one| preview::plan_json(&one.plan, &one.request, &one.label)));
         let result = if objections.is_empty() { "possible" } else { "refused" };
         match &each[..] {
             _ if self.args.output != Output::Json => {}

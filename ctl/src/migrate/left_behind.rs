@@ -7,7 +7,7 @@ use super::side::Cluster;
 use crate::sql::Row;
 use coffer_stdx::Result;
 use futures::FutureExt;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 /// Maximum number of names in one entry of the list.
 const MAX_NAMES: usize = 50;
@@ -121,7 +121,10 @@ async fn recycle_bin(source: &mut Cluster, database: &str) -> Result<Vec<String>
     let id = databases.iter().find(|row| row.get("DbName") == database).map(|row| row.get("DbId"));
     let rows = source.query("SHOW CATALOG RECYCLE BIN").await?;
     let dropped = rows.iter().filter(|row| Some(row.get("DbId")) == id);
-    Ok(entry("dropped objects in the source's recycle bin", dropped.map(|row| row.get("Name"))))
+    Ok(entry(
+        "dropped objects in the source's recycle bin",
+        BTreeSet::from_iter(dropped.map(|row| row.get("Name"))).into_iter(),
+    ))
 }
 
 async fn labels(source: &mut Cluster, database: &str) -> Result<Vec<String>> {

@@ -2,6 +2,9 @@
 //!
 //! `copies` makes single copies. `live` keeps a standby of a database that is accepting writes, and switches over to it.
 
+// The simulation runs this module.
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod accounts;
 mod board;
 mod check;
@@ -13,6 +16,7 @@ mod left_behind;
 mod live;
 mod once;
 mod plan;
+mod preview;
 mod probe;
 mod progress;
 mod properties;

@@ -7,7 +7,7 @@ use super::command::{Command, Planned};
 use super::compare::Compared;
 use super::progress::{self, JobStats, JobStatus, Next, State, Step, TableBeforeBackup};
 use super::side::{Cluster, default_if_dropped};
-use super::{check, database, plan, probe, properties, report, snapshot};
+use super::{check, database, plan, preview, probe, properties, snapshot};
 use crate::client::{self, seconds_now};
 use crate::sql::properties_clause;
 use coffer_stdx::error::Context;
@@ -79,7 +79,7 @@ impl<'a> Run<'a> {
         let mut plan = if has_many { plan::assess(request, &from, &to) } else { plan::plan(request, &from, &to) };
         probe::check_repositories(&mut plan, request, (&mut self.source, &from), (&mut self.target, &to)).await?;
         Ok(Planned {
-            steps: report::steps_of_copy(request, label),
+            steps: preview::steps_of_copy(request, label),
             request: request.clone(),
             label: label.clone(),
             plan,

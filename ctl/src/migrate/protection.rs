@@ -26,6 +26,8 @@ pub(super) struct Protection {
     unprotected: Vec<String>,
     error: Option<String>,
     on_target: Vec<String>,
+    /// These have the paused schedules record a cutover.
+    on_source_now: Vec<String>,
     /// These retire the schedules of this database.
     on_source: Vec<String>,
     /// These retire the schedules for all databases.
@@ -98,6 +100,7 @@ impl Protection {
             all.error = all.error.or(one.error);
             for (known, mut new) in [
                 (&mut all.on_target, one.on_target),
+                (&mut all.on_source_now, one.on_source_now),
                 (&mut all.on_source, one.on_source),
                 (&mut all.on_source_after_all, one.on_source_after_all),
             ] {
@@ -105,6 +108,7 @@ impl Protection {
                 known.extend(new);
             }
         }
+        all.on_source_now.retain(|_| command.args.cutover);
         all.is_protected = if all.unprotected.is_empty() { is_known.then_some(true) } else { Some(false) };
         all
     }
@@ -141,7 +145,9 @@ impl Protection {
         // With --tables, the other tables stay at the source.
         for (row, _) in here.covering.iter().filter(|_| request.tables.is_empty()) {
             let list = if row.get("Database") == ALL { &mut self.on_source_after_all } else { &mut self.on_source };
-            list.push(format!("DROP BACKUP SCHEDULE {}", quote_identifier(row.get("Name"))));
+            let name = quote_identifier(row.get("Name"));
+            list.push(format!("DROP BACKUP SCHEDULE {name}"));
+            self.on_source_now.extend((row.get("State") != "ACTIVE").then(|| format!("RUN BACKUP SCHEDULE {name}")));
         }
         if is_protected {
             return Ok(());
@@ -185,6 +191,10 @@ impl Protection {
         }
         lines.extend(self.error.iter().map(|error| format!("The backup schedules could not be checked: {error}")));
         for (heading, statements) in [
+            (
+                "A paused schedule has not recorded the cutover, so a recovery from its backups would reopen the source. Run there:",
+                &self.on_source_now,
+            ),
             ("Run on the target, with your secrets in place of masked values:", &self.on_target),
             ("Once the target has a backup and the source takes no more writes, run on the source:", &self.on_source),
             ("Only after ALL its databases have moved, run on the source:", &self.on_source_after_all),

@@ -189,7 +189,22 @@ async fn run_doris_manual_example(cluster: &Cluster) -> Outcome {
         let timestamp = cells[5].replace([' ', ':'], "-");
         assert_eq!(
             listed,
-            [[label, &timestamp, "OK", "FULL", "0", "0", "false", "NULL", "example_db", "NULL", "NULL", "NULL", "OK"]]
+            [[
+                label,
+                &timestamp,
+                "OK",
+                "FULL",
+                "0",
+                "0",
+                "false",
+                "NULL",
+                "example_db",
+                "NULL",
+                "NULL",
+                "NULL",
+                "OK",
+                "NULL"
+            ]]
         );
     }
     Ok(())

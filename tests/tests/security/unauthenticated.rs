@@ -16,10 +16,11 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 21] = [
+const SERVED_BY: [(&str, &[&str]); 23] = [
     ("Agent", &["be-1"]),
     ("Batches", &["broker-1"]),
     ("Broker", &["broker-1"]),
+    ("Continuations", &["be-1"]),
     ("Copies", &["be-1"]),
     ("Files", &["be-1"]),
     ("Frontend", &["fe-1"]),
@@ -30,6 +31,7 @@ const SERVED_BY: [(&str, &[&str]); 21] = [
     ("Options", &["be-1", "broker-1"]),
     ("Origins", &["be-1"]),
     ("Peer", &["fe-1"]),
+    ("Queries", &["fe-1"]),
     ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
     ("RowCounts", &["be-1"]),

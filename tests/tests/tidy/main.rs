@@ -59,7 +59,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("bench", &["ctl", "ddl", "proto", "stdx", "store"]),
     ("tests", &["mysql", "stdx"]),
     ("test-servers", &["stdx"]),
-    ("simulation", &["fe", "be", "broker", "fe-raft", "fe-cluster", "fe-meta", "store", "stdx"]),
+    ("simulation", &["fe", "be", "broker", "ctl", "fe-raft", "fe-cluster", "fe-meta", "store", "stdx"]),
 ];
 
 /// Crates with test support, which the tests of any crate may use.
@@ -207,7 +207,8 @@ fn the_simulated_libraries_ban_the_calls_that_would_escape() {
     for package in metadata["packages"].as_array().unwrap() {
         let Some(name) = package["name"].as_str().unwrap().strip_prefix("coffer-") else { continue };
         if !exempt.contains(&name) && simulated.iter().any(|line| line.starts_with(&format!("coffer-{name} "))) {
-            let root = Path::new(package["manifest_path"].as_str().unwrap()).with_file_name("src/lib.rs");
+            let simulated_part = if name == "ctl" { "src/migrate/mod.rs" } else { "src/lib.rs" };
+            let root = Path::new(package["manifest_path"].as_str().unwrap()).with_file_name(simulated_part);
             if !read(&root).contains("#![cfg_attr(not(test), warn(clippy::disallowed_methods))]") {
                 faults.push(format!("{} must turn on clippy::disallowed_methods", root.display()));
             }

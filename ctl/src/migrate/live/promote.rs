@@ -20,6 +20,8 @@ use std::time::Duration;
 /// Time allowed for a running restore to finish and improve the recovery point. It is bounded because the repository
 /// may have been lost with the source.
 const RESTORE_GRACE: Duration = Duration::from_secs(30);
+/// Exit code of `--all-databases` if some standbys have nothing to open.
+const EXIT_SOME_LEFT: u8 = 3;
 
 pub(in crate::migrate) async fn run(
     args: &MigrateArgs,
@@ -28,12 +30,19 @@ pub(in crate::migrate) async fn run(
     dir: &Path,
 ) -> Result<ExitCode> {
     let mut names = BTreeSet::from_iter(args.databases.iter().filter(|_| !args.is_for_all()).cloned());
+    let mut left_behind = Vec::new();
     if args.is_for_all() {
         for name in target.databases().await.map_err(denied_to_invalid)? {
             check_name(&name)?;
             let properties = target.properties(&name).await?;
-            names.extend((is_on(&properties, STANDBY) || marks::is_opened(&properties)).then_some(name));
+            match recovery_point(&properties, &name) {
+                Err(error) => left_behind.extend(is_on(&properties, STANDBY).then(|| error.message().to_owned())),
+                Ok(_) => names.extend((is_on(&properties, STANDBY) || marks::is_opened(&properties)).then_some(name)),
+            }
         }
+    }
+    if names.is_empty() && !left_behind.is_empty() {
+        return Err(Error::invalid(left_behind.join("\n")));
     }
     if names.is_empty() {
         return Err(Error::invalid("there is nothing to promote: the target has no standby; check --to"));
@@ -49,17 +58,20 @@ pub(in crate::migrate) async fn run(
     let (all, texts): (Vec<Value>, Vec<String>) = each(args.dry_run).await?;
     let result =
         all.iter().map(|one| &one["result"]).find(|result| *result != "already_open").unwrap_or(&all[0]["result"]);
-    let json =
-        report::json(&if args.has_many() { json!({"result": result, "databases": all}) } else { all[0].clone() })?;
+    let json = report::json(&if args.has_many() {
+        json!({"result": result, "databases": all, "left_behind": left_behind})
+    } else {
+        all[0].clone()
+    })?;
     let text = format!(
         "{}\nLater loads are missing; sending them again with their labels is safe. Keep clients away from the old source if it returns.",
-        texts.join("\n")
+        [texts, left_behind.clone()].concat().join("\n")
     );
     report::print(args.output, &json, &text);
     if result == "promoted" {
         report::save(dir, &json, &text)?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(if left_behind.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_SOME_LEFT) })
 }
 
 /// Returns the database's part of the report.
@@ -93,7 +105,10 @@ async fn promote(name: &str, source: Option<Cluster>, mut target: Cluster, dry_r
 
 fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
     RecoveryPoint::of(standby, report::now()).ok_or_else(|| {
-        Error::invalid(format!("cannot promote {name}: no pass has finished; restore it from a backup instead"))
+        Error::invalid(format!(
+            "cannot promote {name}: no pass has finished; restore it from a backup instead. If you have done so, run \
+             ALTER DATABASE `{name}` SET PROPERTIES ('standby' = 'false')"
+        ))
     })
 }
 

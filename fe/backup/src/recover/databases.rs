@@ -282,7 +282,9 @@ impl<'a> Source<'a> {
         if let Some(later) = role::later(self.search.listing, cluster, database, at_ms) {
             loaded.role.clone_from(later);
         }
-        let closed = role::warning(name, &loaded.role).map(|text| change("WARNING", "DATABASE", name, text));
+        let closed = role::warning(name, &loaded.role)
+            .or_else(|| role::reopened(self.search.listing, cluster, database, at_ms))
+            .map(|text| change("WARNING", "DATABASE", name, text));
         let prepared = loaded.clone().plan(self.context)?;
         prepared.check()?;
         let new = prepared.new;

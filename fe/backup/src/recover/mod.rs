@@ -30,7 +30,7 @@ use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, RecoveryPoints};
 use coffer_repo::view::Scope;
-use coffer_repo::{Listed, SnapshotStatus, Stray};
+use coffer_repo::{Listed, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use databases::{FAIL, Plan, Source, Step, change};
@@ -163,6 +163,11 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
         }
     }
     let mut clusters: Vec<Cluster<'a>> = clusters.into_values().collect();
+    let read_global = |one: &'a SnapshotSummary| {
+        within("the repository", async move { open.read_global::<Content>(&open.read_info(&one.id).await?).await })
+            .boxed()
+    };
+    let is_damage = |error: &Error| matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound);
     for cluster in &mut clusters {
         cluster.snapshots.sort_by_key(|one| Reverse(one.backup_time_ms));
         let until_ms = options.until_ms.unwrap_or(u64::MAX);
@@ -174,13 +179,19 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
             if !summary.is_global() || cluster.global.is_some() {
                 continue;
             }
-            match within("the repository", async { open.read_global(&open.read_info(&summary.id).await?).await }).await
-            {
-                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                    cluster.unreadable.push((summary, error))
-                }
+            match read_global(summary).await {
+                Err(error) if is_damage(&error) => cluster.unreadable.push((summary, error)),
                 content => cluster.global = Some((summary, content?)),
             }
+        }
+        let later =
+            summaries().filter(|one| one.is_global() && one.cluster_id == cluster.id && one.backup_time_ms > until_ms);
+        let last = later.filter(|one| !misdated.contains(&one.id)).max_by_key(|one| one.backup_time_ms);
+        if let Some(last) = last {
+            cluster.last_catalog = match read_global(last).await {
+                Err(error) if is_damage(&error) => None,
+                content => content?.databases.map(|databases| (last.backup_time_ms, databases)),
+            };
         }
     }
     Ok(clusters)

@@ -9,16 +9,46 @@ use coffer_fe_sql::ast::Properties;
 /// The database's properties in the newest snapshot after `at_ms`. Going back to a time before a cutover does not undo it.
 pub(super) fn later<'a>(
     listing: &'a Listing,
-    cluster: &Cluster<'_>,
+    cluster: &'a Cluster<'_>,
     database: &Evidence<'a>,
     at_ms: u64,
 ) -> Option<&'a Properties> {
-    let id = database.saved.map(|saved| saved.id).or(database.snapshot.map(|one| one.database_id))?;
+    after(listing, cluster, database, at_ms).pop()
+}
+
+/// The database's properties in each snapshot after `at_ms`, oldest first.
+fn after<'a>(
+    listing: &'a Listing,
+    cluster: &'a Cluster<'_>,
+    database: &Evidence<'a>,
+    at_ms: u64,
+) -> Vec<&'a Properties> {
+    let id = database.saved.map(|saved| saved.id).or(database.snapshot.map(|one| one.database_id));
     let all = listing.snapshots.iter().flat_map(|one| &one.summary);
-    let own = all.filter(|one| one.database_id == id && one.cluster_id == cluster.id && !one.is_global());
-    let global = database.saved.zip(cluster.catalog()).map(|(saved, (_, listed_ms))| (listed_ms, &saved.properties));
-    let dated = own.map(|one| (one.backup_time_ms, &one.database_properties)).chain(global);
-    dated.filter(|(ms, _)| *ms > at_ms).max_by_key(|(ms, _)| *ms).map(|(_, properties)| properties)
+    let own = all.filter(|one| Some(one.database_id) == id && one.cluster_id == cluster.id && !one.is_global());
+    let mut dated = Vec::from_iter(own.map(|one| (one.backup_time_ms, &one.database_properties)));
+    dated.extend(database.saved.zip(cluster.catalog()).map(|(saved, (_, listed_ms))| (listed_ms, &saved.properties)));
+    if let Some((listed_ms, databases)) = &cluster.last_catalog {
+        dated.extend(databases.iter().find(|saved| Some(saved.id) == id).map(|saved| (*listed_ms, &saved.properties)));
+    }
+    dated.sort_by_key(|(ms, _)| *ms);
+    dated.into_iter().filter(|(ms, _)| *ms > at_ms).map(|(_, properties)| properties).collect()
+}
+
+/// For a database that comes back writable: a warning if it was cut over after `at_ms`. Dropping it needs it writable too.
+pub(super) fn reopened(
+    listing: &Listing,
+    cluster: &Cluster<'_>,
+    database: &Evidence<'_>,
+    at_ms: u64,
+) -> Option<String> {
+    after(listing, cluster, database, at_ms).into_iter().rev().find_map(|stored| match Role::in_backup(stored)? {
+        Role::Moved(target) => Some(format!(
+            "it was later cut over to {target}, and then opened again, so it comes back writable. Check that this \
+             cluster should take its writes"
+        )),
+        _ => None,
+    })
 }
 
 pub(super) fn warning(name: &str, stored: &Properties) -> Option<String> {

@@ -484,7 +484,9 @@ fn missing_tables(state: &State, database: &Database, gone: &[Candidate], findin
             false => selection.all_tables || names(selection) || *selection == Selection::default(),
         };
         left_out += usize::from(!selections().any(takes));
-        let finding = if selections().any(takes) {
+        let finding = if selections().any(takes) && database.is_standby() {
+            (Status::Ok, "Tables that a pass has brought or changed since the last run")
+        } else if selections().any(takes) {
             (Status::Ok, "New tables that wait for the next run")
         } else if selections().any(|selection| selection.exclude) {
             (Status::Ok, "Tables that the schedule excludes")

@@ -25,9 +25,7 @@ pub(super) fn check_selection(selection: &Selection, properties: &BTreeMap<Strin
 
 /// Refuses to drop columns while an archive lacks merged rowsets of the table, from which compaction would omit them.
 pub(super) fn check_may_drop_columns(state: &State, db: DbId, table: &Table) -> Result<()> {
-    let mut pending =
-        state.history.journal(db).into_iter().flat_map(|journal| journal.entries_from(journal.archived()));
-    if !pending.any(|(_, entry)| entry.brings_rows() && entry.tables().contains(&table.id)) {
+    if !state.history.journal(db).is_some_and(|journal| journal.has_unarchived_partitions(table.id)) {
         return Ok(());
     }
     Err(Error::conflict(format!(

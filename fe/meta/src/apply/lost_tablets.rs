@@ -1,6 +1,6 @@
 //! Records lost tablets, leaves them out of scheduled backups, and puts restored ones in their place.
 
-use super::schedule::request_backups;
+use super::extra_runs::request_backups;
 use super::{notification, transaction};
 use crate::catalog::database::LOST_PARTITIONS;
 use crate::catalog::job::RestoreJob;

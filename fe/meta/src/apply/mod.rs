@@ -20,6 +20,7 @@ mod drill;
 mod drill_outcome;
 mod evidence;
 mod extension;
+mod extra_runs;
 #[cfg(test)]
 mod fixtures;
 mod frontends;

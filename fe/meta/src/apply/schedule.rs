@@ -12,7 +12,7 @@ use crate::command::{Counts, LedgerChange, NewBackup, Outcome, ScheduleChange};
 use crate::error::{self, Error, Result};
 use crate::state::State;
 use crate::{feature_version, limits};
-use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use coffer_proto::ids::{JobId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_ms: u64) -> Result<Outcome> {
@@ -257,17 +257,6 @@ fn is_paused_by_recovery(state: &State, id: &str) -> bool {
 
 fn may_request_retention(state: &State, id: &str) -> bool {
     state.rules >= feature_version::UNATTENDED && !is_paused_by_recovery(state, id)
-}
-
-/// Has each active schedule that has run for the database back it up again.
-pub(super) fn request_backups(state: &mut State, db: DbId) {
-    let Some(name) = state.databases.get(&db).map(|database| &database.name) else { return };
-    for schedule in state.schedules.values_mut().filter(|schedule| !schedule.paused) {
-        if let Some(target) = schedule.targets.get_mut(name) {
-            schedule.revision += 1;
-            target.ticket.get_or_insert(schedule.revision);
-        }
-    }
 }
 
 /// Makes retention due without a new backup, which full storage would refuse.

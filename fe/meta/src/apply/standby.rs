@@ -1,10 +1,10 @@
 //! Changes to the read-only and standby properties of a database, and what a standby records with each restore.
 
 use super::catalog::{self, known_database, known_database_mut};
-use super::schedule::request_backups;
+use super::extra_runs::{request_backups, request_runs_that_lack};
 use crate::catalog::database::{Database, MOVED_TO, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
 use crate::catalog::job::RestoreState;
-use crate::catalog::migration::MOVED_PREFIX;
+use crate::catalog::migration::{MOVED_PREFIX, Role};
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::command::Outcome;
 use crate::definition::DatabaseChange;
@@ -55,7 +55,10 @@ pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<
     if !after.is_read_only() {
         after.properties.remove(MOVED_TO);
     }
-    let has_new_role = before.has_moved() != after.has_moved() || before.is_standby() && !after.is_standby();
+    let was_paused = matches!(Role::of(&before.properties), Some(Role::Moving(_)));
+    let has_new_writer = before.has_moved() != after.has_moved() || before.is_standby() && !after.is_standby();
+    let has_new_role =
+        has_new_writer || before.is_standby() != after.is_standby() || was_paused && !after.is_read_only();
     if state.rules >= feature_version::MIGRATIONS {
         if !after.is_read_only() {
             after.properties.retain(|key, _| !key.starts_with(MOVED_PREFIX));
@@ -66,6 +69,9 @@ pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<
         // RESTORE ALL DATABASES takes the role from the newest backup.
         if has_new_role {
             request_backups(state, db);
+        }
+        if has_new_writer {
+            request_runs_that_lack(state, &after);
         }
     }
     state.databases.insert(db, after);

@@ -125,6 +125,11 @@ fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 }
 
 impl Journal {
+    /// Whether an archive still lacks partitions that came into the table with rows, as by a restore.
+    pub fn has_unarchived_partitions(&self, table: TableId) -> bool {
+        self.entries_from(self.archived()).any(|(_, entry)| entry.brings_rows() && entry.tables().contains(&table))
+    }
+
     /// The entries at `position` and later, oldest first.
     pub fn entries_from(&self, position: u64) -> impl DoubleEndedIterator<Item = (u64, &Entry)> {
         self.entries.range(position..).map(|(position, entry)| (*position, entry))

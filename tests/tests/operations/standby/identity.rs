@@ -42,7 +42,7 @@ async fn a_standby_keeps_unchanged_partitions_and_archives_only_new_files() -> O
         ("INSERT INTO shop.sold (id, day) VALUES (-1, '2024-01-01')", 2),
         ("ALTER TABLE shop.sold ADD COLUMN extra INT DEFAULT '7'", 3),
         ("DELETE FROM shop.sold PARTITION p01 WHERE id > 1000", 2),
-        ("ALTER TABLE shop.sold MODIFY PARTITION p03 SET ('replication_num' = '1')", 2),
+        ("TRUNCATE TABLE shop.sold PARTITION (p03)", 2),
         ("INSERT OVERWRITE TABLE shop.sold PARTITION (p02) (id, day) VALUES (-2, '2024-02-02')", 2),
         ("INSERT INTO shop.sold (id, day) VALUES (-3, '2024-01-01'), (-4, '2024-02-03')", 1),
     ];
@@ -126,6 +126,13 @@ async fn an_archive_that_is_behind_keeps_the_tablets_that_later_passes_replace()
         load(pair.source.frontend(), &format!("load{at}")).must_succeed(csv(at, FIRST_ROWS + at * 10, 10)).await?;
         pair.next_pass().await?;
     }
+    let ids = partition_ids(&pair, "sales").await?;
+    for change in ["ADD COLUMN extra INT", "DROP COLUMN extra"] {
+        pair.source.sql().run(&format!("ALTER TABLE shop.sales {change}")).await?;
+    }
+    pair.next_pass().await?;
+    let is_replaced = partition_ids(&pair, "sales").await?.iter().all(|id| !ids.contains(id));
+    assert!(is_replaced, "compaction could remove a dropped column from partitions that are not archived yet");
     target.run("RESUME BACKUP SCHEDULE s").await?;
     wait_for_schedules(&pair.target).await?;
     assert_eq!(target.query("SHOW ARCHIVE ON own").await?.len(), 1, "the archive has a gap");

@@ -108,7 +108,9 @@ async fn all_standbys_are_promoted() -> Outcome {
     assert_eq!(writable(&pair.target).await?, 0);
     drop(follower);
     pair.source.frontend().kill();
-    pair.run(&[ALL, "--promote"], 0).await?;
+    pair.target.sql().run("CREATE DATABASE unfilled").await?;
+    pair.target.sql().run("ALTER DATABASE unfilled SET PROPERTIES ('standby' = 'true')").await?;
+    assert!(pair.run(&[ALL, "--promote"], 3).await?.contains("cannot promote unfilled"));
     assert_eq!(writable(&pair.target).await?, 4);
     Ok(())
 }

@@ -108,3 +108,44 @@ async fn a_moved_database_stays_moved_until_it_fails_back() -> Outcome {
     assert!(is_open && !plan.contains("read-only"), "{plan}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_to_an_earlier_time_knows_of_every_later_role() -> Outcome {
+    let pair = Pair::local().await?;
+    let mut old = pair.source.sql();
+    for statement in [
+        &attach("", "own", &pair.location("own")),
+        "CREATE DATABASE vacant",
+        "CREATE DATABASE renamed",
+        "CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO own EVERY 1 WEEK",
+        "CREATE BACKUP SCHEDULE idle FOR DATABASE shop TO r EVERY 1 WEEK",
+        "PAUSE BACKUP SCHEDULE idle",
+        "RUN BACKUP SCHEDULE idle",
+        "RUN BACKUP SCHEDULE s",
+    ] {
+        old.run(statement).await?;
+    }
+    wait_for_schedules(&pair.source).await?;
+    let before = format!("AS OF '{}'", old.scalar("SELECT now(3)").await?);
+    let mut follower = pair.follow(&["--all-databases"])?;
+    pair.next_pass().await?;
+    follower.kill().await?;
+    old.job_end("SHOW BACKUP FROM renamed").await?;
+    old.run("ALTER DATABASE renamed RENAME other").await?;
+    let said = pair.run(&["--all-databases", "--cutover"], 0).await?;
+    assert!(said.contains("standby renamed and its snapshots"), "{said}");
+    assert_eq!(pair.file("report.json")?["protection"]["on_source_now"][0], "RUN BACKUP SCHEDULE `idle`");
+    wait_for_schedules(&pair.source).await?;
+    for (change, warning, is_open) in
+        [("'read_only' = 'false'", "it was later cut over", true), ("'standby' = 'true'", "it was a standby", false)]
+    {
+        old.run(&format!("ALTER DATABASE shop SET PROPERTIES ({change})")).await?;
+        wait_for_schedules(&pair.source).await?;
+        let (plan, takes_writes) = recover(&pair, "own", &before).await?;
+        assert!(
+            takes_writes == is_open && plan.contains(warning) && plan.contains("ALTER DATABASE `vacant`"),
+            "{plan}"
+        );
+    }
+    Ok(())
+}

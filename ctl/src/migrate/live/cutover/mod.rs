@@ -11,7 +11,8 @@ use super::admission::{self, Admission};
 use super::link::Link;
 use super::marks::{self, Phase};
 use crate::migrate::board::Board;
-use crate::migrate::command::Command;
+use crate::migrate::command::{Command, check_name};
+use crate::migrate::database::{STANDBY, get, is_on};
 use crate::migrate::left_behind::{self, CopiedExtras};
 use crate::migrate::protection::Protection;
 use crate::migrate::report::EXIT_SOURCE_CHANGED;
@@ -26,10 +27,14 @@ use std::process::ExitCode;
 
 pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, mut links: Vec<Link>) -> Result<ExitCode> {
     // If an earlier cutover left a source read-only, the checks come later: ending the write pause takes priority.
-    let mut is_resumed = false;
+    let (mut is_resumed, mut is_paused) = (false, false);
     for link in &mut links {
         let source = link.source.properties(&link.request.database).await.map_err(denied_to_invalid)?;
         is_resumed |= matches!(marks::phase(&source).0, Phase::Paused | Phase::Committed);
+        is_paused |= marks::phase(&source).0 == Phase::Paused;
+    }
+    if is_paused {
+        screen::stderr_line("note: an earlier run has left writes paused; the report counts only this run's pause");
     }
     if !is_resumed {
         admission::prepare(command, links.iter_mut().collect()).await?;
@@ -67,7 +72,10 @@ async fn conclude(command: &Command<'_>, driver: &mut Driver<'_>) -> Result<Exit
         let requests = Vec::from_iter(members.iter().map(|one| &one.link.request));
         let objects =
             left_behind::of_all(command, &requests, &CopiedExtras { accounts: accounts.take(), labels: true }).await;
-        all.left_behind = [missed, admission.skipped.clone(), objects].concat();
+        let stale = stale_standbys(command)
+            .await
+            .unwrap_or_else(|error| vec![format!("other standbys could not be checked: {error}")]);
+        all.left_behind = [missed, admission.skipped.clone(), stale, objects].concat();
         all.protection = Some(Protection::of(command, &requests).await);
     }
     let (json, text) = all.render(command.args.has_many())?;
@@ -77,6 +85,23 @@ async fn conclude(command: &Command<'_>, driver: &mut Driver<'_>) -> Result<Exit
         screen::stderr_line(&format!("warning: {error}"));
     }
     Ok(code)
+}
+
+/// With `--all-databases`, describes the standbys of databases that the source no longer has.
+async fn stale_standbys(command: &Command<'_>) -> Result<Vec<String>> {
+    let (mut target, mut found) = (command.target.clone(), Vec::new());
+    if command.args.is_for_all() {
+        for name in &target.databases().await? - &command.databases().await? {
+            check_name(&name)?;
+            let properties = target.properties(&name).await?;
+            if is_on(&properties, STANDBY) && get(&properties, marks::SOURCE_ADDRESS) == command.source.address() {
+                found.push(format!(
+                    "standby {name} and its snapshots, whose source was dropped or renamed; promote or drop it"
+                ));
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Saves the report. A rerun of a finished cutover keeps the original report, which has the measurements.

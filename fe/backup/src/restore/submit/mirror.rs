@@ -8,10 +8,11 @@ use super::sizes::{Listing, Size};
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView};
 use coffer_fe_meta::catalog::map::Map;
-use coffer_fe_meta::catalog::migration::{Mirror, Mirrored, Pass};
+use coffer_fe_meta::catalog::migration::{Mirrored, Pass};
 use coffer_fe_meta::catalog::table::{COLOCATE_WITH, FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::catalog::view::View;
 use coffer_fe_meta::command::Placement;
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{PartitionId, TableId};
 use coffer_repo::{Checksum, PartitionMeta, Repository, SnapshotId, SnapshotInfo};
 use coffer_stdx::{Error, Result};
@@ -86,7 +87,7 @@ impl Difference {
     pub(super) fn find(
         contents: &Contents,
         selected: &mut [Selected],
-        (database, mirror): (&Database, Option<&Mirror>),
+        (state, database): (&State, &Database),
         may_stay: &dyn Fn(&Partition, &PartitionMeta) -> bool,
     ) -> Difference {
         let mut found = Difference {
@@ -95,6 +96,8 @@ impl Difference {
             replaced: database.clone(),
             groups: BTreeMap::new(),
         };
+        let (mirror, journal) =
+            (state.extensions().migrations.standbys.get(&database.id), state.history.journal(database.id));
         found.pass.after = mirror.and_then(|mirror| mirror.job);
         let mirror = mirror.cloned().unwrap_or_default();
         let copies =
@@ -103,7 +106,11 @@ impl Difference {
             copies.filter_map(|table| Some((*mirror.tables.get(&table.id)?, table))).collect();
         for one in selected {
             let source = contents.cluster ^ one.table.id;
-            let copy = copies.remove(&source);
+            // Compaction omits dropped columns, so a table is replaced whole if the archive still needs their values.
+            let copy = copies.remove(&source).filter(|old| {
+                one.table.schema.past.retired == old.schema.past.retired
+                    || !journal.is_some_and(|journal| journal.has_unarchived_partitions(old.id))
+            });
             let group = one.table.properties.get(COLOCATE_WITH).filter(|group| !group.is_empty());
             let is_placed = group.is_none() || copy.and_then(Table::group) == group.map(String::as_str);
             let held = copy.into_iter().flat_map(|table| table.partitions.values());

@@ -96,8 +96,7 @@ impl Loaded<'_> {
         let places = &mut Places::living(&catalog, |backend| context.backends.disk_space(backend));
         let difference = contents.filter(|_| catalog.rules >= feature_version::MIGRATIONS).map(|contents| {
             let cluster = plan::Cluster { places, backends, donors: &Donors::default() };
-            let standby = (database, catalog.extensions().migrations.standbys.get(&db));
-            let found = Difference::find(&contents, &mut selected, standby, &|old, meta| {
+            let found = Difference::find(&contents, &mut selected, (&catalog, database), &|old, meta| {
                 may_stay(context, &cluster, &options, old, meta)
             });
             listing.iter_mut().for_each(|listing| keep_selected(listing, &selected));
