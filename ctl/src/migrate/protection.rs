@@ -202,6 +202,11 @@ impl Protection {
             lines.extend((!statements.is_empty()).then(|| heading.to_owned()));
             lines.extend(statements.iter().map(|statement| format!("  {};", statement.replace('\n', "\n    "))));
         }
+        if !self.on_source.is_empty() || !self.on_source_after_all.is_empty() {
+            lines.push(
+                "Drop a schedule only when SHOW BACKUP SCHEDULES lists it as IDLE, without a LastError.".to_owned(),
+            );
+        }
         lines.extend((!lines.is_empty()).then(String::new));
         lines
     }

@@ -9,6 +9,7 @@ use crate::exec::filter;
 use crate::exec::session::Session;
 use coffer_fe_backup::schedule::manage;
 use coffer_fe_backup::schedule::statement::create_text;
+use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::ScheduleChange;
 use coffer_fe_meta::error::{ErrorKind, Result};
 use coffer_fe_meta::history::exact_time;
@@ -35,10 +36,13 @@ pub async fn execute(context: &Context, _session: &Session, statement: ScheduleS
         ScheduleStatement::Pause { name } => propose(backup, &name, ScheduleChange::Pause).await,
         ScheduleStatement::Resume { name } => propose(backup, &name, ScheduleChange::Resume).await,
         ScheduleStatement::Run { name } => propose(backup, &name, ScheduleChange::Run).await,
-        ScheduleStatement::Drop { name, if_exists } => match propose(backup, &name, ScheduleChange::Drop).await {
-            Err(error) if if_exists && error.kind() == ErrorKind::NotFound => Ok(Answer::ok()),
-            result => result,
-        },
+        ScheduleStatement::Drop { name, if_exists } => {
+            let warnings = context.meta.view(|state| state.find_schedule(&name).map(|one| unfinished_work(state, one)));
+            match manage::propose(backup, &name, ScheduleChange::Drop).await {
+                Err(error) if if_exists && error.kind() == ErrorKind::NotFound => Ok(Answer::ok()),
+                result => result.map(|()| accepted(warnings.unwrap_or_default())),
+            }
+        }
         ScheduleStatement::Show { filter } => {
             filter::apply(show::rows(&context.meta.view(State::clone)), &filter).map(Answer::Rows)
         }
@@ -50,6 +54,27 @@ pub async fn execute(context: &Context, _session: &Session, statement: ScheduleS
             Ok(Answer::Rows(set))
         }
     }
+}
+
+/// Warnings about what dropping the schedule leaves undone.
+fn unfinished_work(state: &State, schedule: &Schedule) -> Vec<String> {
+    let is_queued = schedule.targets.values().any(|target| target.ticket.is_some());
+    let is_running = schedule.targets.values().filter_map(|target| state.job(target.job?)).any(|job| job.is_active());
+    let is_behind = state.extensions().schedule_copies.get(&schedule.id).is_some_and(|copies| {
+        copies.pending.values().any(|backups| !backups.is_empty())
+            || copies.archives.values().any(|copy| copy.behind_ms.is_some())
+    });
+    let run = is_queued.then(|| {
+        "The schedule's last run had not backed up every database yet; use BACKUP if you need their current state"
+            .to_owned()
+    });
+    let copy = schedule.spec.properties.get("copy_to").filter(|_| is_running || is_behind).map(|repository| {
+        format!(
+            "The schedule's newest backups had not reached repository '{repository}', so a restore from there gives an \
+             earlier state; use COPY to complete it"
+        )
+    });
+    run.into_iter().chain(copy).collect()
 }
 
 pub(super) async fn explain(context: &Context, name: &str, properties: &Properties) -> Result<RowSet> {

@@ -149,3 +149,22 @@ async fn a_recovery_to_an_earlier_time_knows_of_every_later_role() -> Outcome {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_a_schedule_before_its_copy_has_the_last_run_warns() -> Outcome {
+    let pair = Pair::local().await?;
+    let mut sql = pair.source.sql();
+    sql.run(&attach("", "own", &pair.location("own"))).await?;
+    for (rate, warns) in [("0", false), ("1K", true)] {
+        sql.run(&format!("ALTER REPOSITORY r SET PROPERTIES ('max_bytes_per_second' = '{rate}')")).await?;
+        sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE shop TO r EVERY 1 WEEK PROPERTIES ('copy_to' = 'own', 'full_every' = '1')").await?;
+        sql.run("RUN BACKUP SCHEDULE s").await?;
+        if !warns {
+            wait_for_schedules(&pair.source).await?;
+        }
+        sql.run("DROP BACKUP SCHEDULE s").await?;
+        let warnings = sql.table("SHOW WARNINGS").await?.concat().join(" ");
+        assert_eq!(warnings.contains("The schedule's"), warns, "{warnings}");
+    }
+    Ok(())
+}
