@@ -29,7 +29,9 @@ impl Intercept for RejectPages {
     ) -> Result<(), BoxError> {
         let response = context.response_mut();
         let is_html = response.headers().get("content-type").is_some_and(|kind| kind.starts_with("text/html"));
-        if is_html && response.status().is_success() && response.headers().get("x-amz-request-id").is_none() {
+        // A 204 has no body, whatever type the server gives it.
+        let has_content = response.status().is_success() && response.status().as_u16() != 204;
+        if is_html && has_content && response.headers().get("x-amz-request-id").is_none() {
             *response.status_mut() = BAD_GATEWAY.try_into()?;
             *response.body_mut() = SdkBody::from(REFUSAL);
         }

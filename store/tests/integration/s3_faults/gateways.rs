@@ -67,6 +67,13 @@ async fn an_answer_that_is_not_the_whole_object_is_an_outage() -> Result<()> {
 }
 
 #[tokio::test]
+async fn an_answer_without_content_is_no_web_page() -> Result<()> {
+    let (store, _) = scripted(vec![answer("204 No Content", "content-type: text/html\r\n", ""); 4]).await?;
+    assert_eq!(store.delete("a", false).await, Ok(()));
+    Ok(())
+}
+
+#[tokio::test]
 async fn refusals_of_proxies_key_services_and_full_buckets_are_explained() -> Result<()> {
     let denied =
         |said| answer("403 X", "", &format!("<Error><Code>AccessDenied</Code><Message>{said}</Message></Error>"));
