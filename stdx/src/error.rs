@@ -140,6 +140,8 @@ pub enum Reason {
     SnapshotDamaged,
     /// The HDFS NameNode is in safe mode, and refuses every change until that ends.
     SafeMode,
+    /// A request to a storage was sent, but its bytes stopped moving.
+    TransferStalled,
 }
 
 impl Reason {
@@ -155,6 +157,7 @@ impl Reason {
         Reason::BlockMissing,
         Reason::SnapshotDamaged,
         Reason::SafeMode,
+        Reason::TransferStalled,
     ];
 
     /// The stable code used on the wire.
@@ -170,6 +173,7 @@ impl Reason {
             Reason::BlockMissing => "BLOCK_MISSING",
             Reason::SnapshotDamaged => "SNAPSHOT_DAMAGED",
             Reason::SafeMode => "SAFE_MODE",
+            Reason::TransferStalled => "TRANSFER_STALLED",
         }
     }
 

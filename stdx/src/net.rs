@@ -1,13 +1,20 @@
 //! TCP listeners and connections, which a simulation replaces with its own network.
 
+mod dial;
+pub mod names;
+
 use crate::simulation::{Connection, Incoming, simulator};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
+
+/// The limit for callers that have a deadline of their own. Linux gives up after about this long.
+const LONGEST_CONNECT: Duration = Duration::from_secs(130);
 
 /// An open port.
 #[derive(Debug)]
@@ -69,9 +76,19 @@ enum Kind {
 impl Socket {
     /// Connects to "host:port".
     pub async fn connect(address: &str) -> io::Result<Socket> {
+        // A single address needs no timer, so this works on a runtime without one.
+        Ok(match (address.parse::<SocketAddr>(), simulator()) {
+            (Ok(address), Some(simulator)) => Socket(Kind::Simulated(simulator.connect(address).await?)),
+            (Ok(address), None) => Socket(Kind::Tcp(TcpStream::connect(address).await?)),
+            (Err(_), _) => Socket::connect_within(address, LONGEST_CONNECT).await?,
+        })
+    }
+
+    /// Like [`Socket::connect`], with a timeout for each of the host's addresses. It does not cover [`names::resolve`].
+    pub async fn connect_within(address: &str, limit: Duration) -> io::Result<Socket> {
         Ok(Socket(match simulator() {
-            Some(simulator) => Kind::Simulated(simulator.connect(numeric(address)?).await?),
-            None => Kind::Tcp(TcpStream::connect(address).await?),
+            Some(simulator) => Kind::Simulated(dial::connect(address, limit, |to| simulator.connect(to)).await?),
+            None => Kind::Tcp(connect_tcp(address, limit).await?),
         }))
     }
 
@@ -84,7 +101,12 @@ impl Socket {
     }
 }
 
-/// A simulation has no host names.
+/// Like [`Socket::connect_within`], for code that no simulation runs.
+pub async fn connect_tcp(address: &str, limit: Duration) -> io::Result<TcpStream> {
+    dial::connect(address, limit, TcpStream::connect).await
+}
+
+/// A simulated listener takes no host name.
 fn numeric(address: &str) -> io::Result<SocketAddr> {
     address.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }

@@ -15,7 +15,12 @@ use tokio::time::Instant;
 tokio::task_local! {
     /// The most recent retried error within the current [`within`] call.
     static LAST: LastError;
+    /// The argument of the enclosing [`with_fallback`].
+    static HAS_FALLBACK: bool;
 }
+
+/// Within [`with_fallback`], the time limit for retries and for a transfer without progress.
+const FALLBACK_AFTER: Duration = Duration::from_secs(12);
 
 type LastError = Arc<Mutex<Option<Error>>>;
 
@@ -59,15 +64,29 @@ pub fn note(error: &Error) {
     let _ = LAST.try_with(|last| *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone()));
 }
 
-/// Wraps `work` for spawning as a separate task, so that its errors still reach the current [`within`].
+/// Runs `work`. If its caller has another way to get it done, such as a second broker, its retries end early.
+pub fn with_fallback<F: Future>(has_fallback: bool, work: F) -> impl Future<Output = F::Output> {
+    HAS_FALLBACK.scope(has_fallback, work)
+}
+
+fn has_fallback() -> bool {
+    HAS_FALLBACK.try_with(|has| *has).unwrap_or(false)
+}
+
+/// `usual`, or a shorter time limit within [`with_fallback`].
+pub fn time_limit(usual: Duration) -> Duration {
+    if has_fallback() { usual.min(FALLBACK_AFTER) } else { usual }
+}
+
+/// Wraps `work` for spawning as a separate task, so that the current [`within`] and [`with_fallback`] still apply.
 pub fn carried<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
     let last = LAST.try_with(Arc::clone);
-    async move {
+    with_fallback(has_fallback(), async move {
         match last {
             Ok(last) => LAST.scope(last, work).await,
             Err(_) => work.await,
         }
-    }
+    })
 }
 
 /// An exponential backoff policy. Delays double from `first_ms` up to `max_ms`, each jittered to 50-100% of its value.
@@ -117,7 +136,7 @@ impl Policy {
                 Err(error) => error,
             };
             let next = begun.elapsed() + self.ceiling(tries + 1) + tried.elapsed();
-            if tries >= self.attempts || next > limit || !error.kind().is_transient() {
+            if tries >= self.attempts || next > time_limit(limit) || !error.kind().is_transient() {
                 return Err(error);
             }
             self.wait_before(tries + 1, &error).await;
@@ -205,5 +224,18 @@ mod tests {
         };
         let error = within(Duration::from_millis(50), || Error::timeout("late"), work).await.unwrap_err();
         assert_eq!(error.message(), "refused (gave up after 0.05 s)");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fallback_ends_retries_early_also_in_a_spawned_task() {
+        for (has_fallback, seconds) in [(true, 10..12), (false, 40..70)] {
+            let attempt = || async {
+                tokio::time::sleep(Duration::from_secs(5)).await;
+                Err::<(), _>(Error::timeout("silent"))
+            };
+            let (started, work) = (Instant::now(), async { tokio::spawn(carried(Policy::STORE.run(attempt))).await });
+            with_fallback(has_fallback, work).await.unwrap().unwrap_err();
+            assert!(seconds.contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+        }
     }
 }

@@ -7,7 +7,7 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -19,6 +19,8 @@ pub trait Connection: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 
 /// A connection that is being opened.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send>>;
+/// A host name that is being resolved.
+pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<IpAddr>>> + Send>>;
 /// The connections that arrive at a port, each with its peer's address.
 pub type Incoming = mpsc::Receiver<(Box<dyn Connection>, SocketAddr)>;
 /// A value that lives as long as the program.
@@ -34,6 +36,11 @@ pub trait Simulator: Send + Sync {
 
     /// Connects to a port.
     fn connect(&self, address: SocketAddr) -> Connecting;
+
+    /// Resolves a host name.
+    fn look_up(&self, _host: &str) -> Resolving {
+        Box::pin(async { Err(io::ErrorKind::NotFound.into()) })
+    }
 
     /// Total and available bytes of the disk that holds `path`.
     fn space(&self, path: &Path) -> (u64, u64);

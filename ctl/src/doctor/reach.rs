@@ -5,6 +5,7 @@
 use super::finding::Finding;
 use crate::http;
 use coffer_proto::authority::{self, Authority, Refused};
+use coffer_stdx::net::connect_tcp;
 use futures::{StreamExt, stream};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -43,10 +44,9 @@ pub(crate) async fn probe_ports(ports: Vec<Port>, certificates: Option<Certifica
 
 async fn probe_port(port: Port, certificates: Option<&Certificates>) -> Vec<Finding> {
     let about = format!("{} {} {}", port.node, port.purpose, port.address);
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&port.address)).await;
-    let open = match connected {
-        Ok(Ok(open)) => Ok(open),
-        Ok(Err(error)) => Err(error.to_string()),
+    let open = match connect_tcp(&port.address, CONNECT_TIMEOUT).await {
+        Ok(open) => Ok(open),
+        Err(error) if error.kind() != std::io::ErrorKind::TimedOut => Err(error.to_string()),
         Err(_) => Err(format!(
             "no answer within {} s: a firewall drops the connection, or the host is down",
             CONNECT_TIMEOUT.as_secs()
@@ -130,7 +130,7 @@ fn judge_handshake(about: &str, went: std::io::Result<()>) -> Finding {
 }
 
 async fn probe_plain_http(port: &Port, about: &str) -> Option<Finding> {
-    let open = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&port.address)).await.ok()?.ok()?;
+    let open = connect_tcp(&port.address, CONNECT_TIMEOUT).await.ok()?;
     Some(judge_answer(port, about, fetch_clock_skew(&port.address, open).await))
 }
 

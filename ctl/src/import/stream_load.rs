@@ -9,6 +9,7 @@ use base64::Engine;
 use bytes::Bytes;
 use coffer_proto::authority::{Authority, Refused};
 use coffer_proto::messages::DATA_QUALITY_ERROR;
+use coffer_stdx::net::connect_tcp;
 use coffer_stdx::{Error, Result};
 use futures::{Stream, TryStreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -21,7 +22,6 @@ use reqwest::Url;
 use serde::Deserialize;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 /// Timeout for connecting, and for the frontend's response, which may wait for an election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -161,7 +161,8 @@ impl Client {
     async fn send(&self, url: &Url, request: Request<Body>) -> Result<Response<Bytes>> {
         let address = address(url);
         let failed = |cause: String| Error::unavailable(format!("{}://{address}: {cause}", url.scheme()));
-        let connecting = async { TcpStream::connect(&address).await.map_err(|error| failed(error.to_string())) };
+        let connecting =
+            async { connect_tcp(&address, RESPONSE_TIMEOUT).await.map_err(|error| failed(error.to_string())) };
         let stream = with_timeout(url, connecting).await?;
         stream.set_nodelay(true)?;
         // Enable TCP keepalive, so that the request fails instead of hanging if the host disappears.
