@@ -1,6 +1,6 @@
 //! Compiles the .proto files in pure Rust; `bytes` fields become `bytes::Bytes`, so that payloads are not copied.
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "types",
     "agent",
     "frontend",
@@ -13,15 +13,23 @@ const FILES: [&str; 12] = [
     "history",
     "copy",
     "upkeep",
+    "links",
 ];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 23] = [
+const OPEN: [&str; 31] = [
     "ArchiveContinued",
+    "BadLink",
+    "CheckLinks",
     "ContinuedArchived",
     "CountRows",
     "DeletedRows",
     "DeletedRowsFound",
+    "FetchRaftMessage",
     "FindReaders",
+    "HandoverReply",
+    "HandoverRequest",
+    "LinkEcho",
+    "LinkReport",
     "ListOrigins",
     "ListSetAside",
     "ManyPaths",
@@ -39,6 +47,7 @@ const OPEN: [&str; 23] = [
     "TabletOrigins",
     "UpkeepDone",
     "UpkeepTablets",
+    "WatchLinks",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -217,6 +217,7 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
         .add_service(SetAsideRowsServer::new(SetAsideService(upkeep.store())).max_decoding_message_size(limit))
         .add_service(UpkeepServer::new(upkeep).max_decoding_message_size(limit))
         .add_service(options)
+        .add_service(coffer_proto::links::service(&shutdown, Vec::new))
         .add_service(broker::service(streams))
         .add_service(RowCountsServer::new(scans.clone()).max_decoding_message_size(limit))
         .add_service(FlightServiceServer::new(scans).max_decoding_message_size(limit).max_encoding_message_size(limit))

@@ -137,6 +137,7 @@ impl Bound {
             .add_service(uploads)
             .add_service(batches)
             .add_service(options)
+            .add_service(coffer_proto::links::service(&shutdown, Vec::new))
             .serve_with_incoming_shutdown(until_shutdown(self.grpc, &shutdown), async move { token.cancelled().await });
         let http = coffer_proto::http::serve(self.http, http::router(pages), shutdown.clone());
         let both = async {

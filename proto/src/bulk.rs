@@ -32,6 +32,7 @@ pub const READ: &str = "/coffer.v1.Objects/Read";
 /// The gRPC path for writing an object through a broker.
 pub const WRITE: &str = "/coffer.v1.Objects/Write";
 const DIGESTS_KEY: &str = "coffer-digests-bin";
+const FALLBACK_KEY: &str = "coffer-has-fallback";
 /// Size of the gRPC message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -78,11 +79,43 @@ pub async fn write(
     digests: Option<&v1::BodyDigests>,
     messages: impl Stream<Item = v1::WriteObject> + Send + 'static,
 ) -> Result<Messages<v1::WriteAnswer>, Status> {
-    let mut metadata = MetadataMap::new();
+    write_object(channel, digests, false, messages).await
+}
+
+/// Calls [`READ`]. If the client has another broker as a fallback, this one gives up early on a failing storage.
+pub async fn read_object(
+    channel: Channel,
+    has_fallback: bool,
+    request: v1::ReadRequest,
+) -> Result<Messages<v1::ReadChunk>, Status> {
+    call_with_metadata(channel, READ, fallback_metadata(has_fallback), stream::iter([request])).await
+}
+
+/// Like [`write()`], with `has_fallback` as in [`read_object`].
+pub async fn write_object(
+    channel: Channel,
+    digests: Option<&v1::BodyDigests>,
+    has_fallback: bool,
+    messages: impl Stream<Item = v1::WriteObject> + Send + 'static,
+) -> Result<Messages<v1::WriteAnswer>, Status> {
+    let mut metadata = fallback_metadata(has_fallback);
     if let Some(digests) = digests {
         metadata.insert_bin(DIGESTS_KEY, MetadataValue::from_bytes(&digests.encode_to_vec()));
     }
     call_with_metadata(channel, WRITE, metadata, messages).await
+}
+
+fn fallback_metadata(has_fallback: bool) -> MetadataMap {
+    let mut metadata = MetadataMap::new();
+    if has_fallback {
+        metadata.insert(FALLBACK_KEY, MetadataValue::from_static("1"));
+    }
+    metadata
+}
+
+/// What a client passed to [`read_object`] or [`write_object`].
+pub fn has_fallback(request: &Request<Body>) -> bool {
+    request.headers().contains_key(FALLBACK_KEY)
 }
 
 /// The digests that a client passed to [`write()`], unless they are missing or malformed.

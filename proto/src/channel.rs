@@ -9,19 +9,19 @@ use crate::listener::{self, Handshake, Io};
 use crate::secret::user_agent;
 use crate::tls;
 use coffer_stdx::net::{Listener, Socket};
-use coffer_stdx::{Error, Result, simulation};
+use coffer_stdx::{Error, Result};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use socket2::SockRef;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::codegen::http::Uri;
@@ -44,6 +44,7 @@ const SCAN_WINDOW_BYTES: u32 = 256 << 10;
 /// completely while the other side's scans stay open.
 const SCANS_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const FRAME_BYTES: u32 = 1 << 20;
+/// Timeout for the connection to one address, and then for the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum streams that the server may reset over a connection's lifetime. Every put rejected before its body is read
 /// causes a reset, and connections live for days. The transport's default is 1,024.
@@ -58,22 +59,33 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Keep-alive timeout for object transfers, which are expensive to repeat.
 const BULK_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long the peer's kernel may take to acknowledge data. This ends a connection that a firewall has forgotten.
+const ACK_TIMEOUT: Duration = Duration::from_secs(8);
+/// A scan is cheap to repeat on a new connection.
+const SCAN_ACK_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// A lazily connecting channel to "host:port".
 pub fn connect(address: &str) -> Result<Channel> {
-    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT)
+    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT, Some(ACK_TIMEOUT))
 }
 
 /// Like [`connect`], for object transfers. A longer keep-alive timeout lets them survive a briefly unresponsive peer.
 pub fn connect_bulk(address: &str) -> Result<Channel> {
-    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, BULK_KEEP_ALIVE_TIMEOUT)
+    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, BULK_KEEP_ALIVE_TIMEOUT, None)
 }
 
 /// Like [`connect`], for scans, where many streams are open but only some are being read.
 pub fn connect_scans(address: &str) -> Result<Channel> {
-    open(address, SCAN_WINDOW_BYTES, SCANS_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT)
+    open(address, SCAN_WINDOW_BYTES, SCANS_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT, Some(SCAN_ACK_TIMEOUT))
 }
 
-fn open(address: &str, stream_window: u32, connection_window: u32, silence: Duration) -> Result<Channel> {
+fn open(
+    address: &str,
+    stream_window: u32,
+    connection_window: u32,
+    silence: Duration,
+    ack_timeout: Option<Duration>,
+) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| Error::invalid(format!("address '{address}': {error}")))?;
     let endpoint = match user_agent() {
@@ -83,19 +95,14 @@ fn open(address: &str, stream_window: u32, connection_window: u32, silence: Dura
         None => endpoint,
     };
     let endpoint = endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .max_frame_size(FRAME_BYTES)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(silence)
         .keep_alive_while_idle(true);
-    Ok(match tls::loaded().mutual {
-        Some((_, opening)) => endpoint.connect_with_connector_lazy(MutualTlsConnector(opening)),
-        None if simulation::is_active() => endpoint.connect_with_connector_lazy(PlainConnector),
-        None => endpoint.connect_lazy(),
-    })
+    let tls = tls::loaded().mutual.map(|(_, opening)| opening);
+    Ok(endpoint.connect_with_connector_lazy(Connector { tls, ack_timeout }))
 }
 
 /// Channels by address, opened on first use.
@@ -149,26 +156,41 @@ impl std::fmt::Display for HandshakeFailed {
 
 impl std::error::Error for HandshakeFailed {}
 
-/// A connector for mutual TLS.
-#[derive(Clone)]
-struct MutualTlsConnector(Arc<ClientConfig>);
+trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl MutualTlsConnector {
-    #[expect(clippy::disallowed_methods, reason = "simulations have no certificates")]
-    async fn open(self, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+#[derive(Clone)]
+struct Connector {
+    tls: Option<Arc<ClientConfig>>,
+    ack_timeout: Option<Duration>,
+}
+
+impl Connector {
+    async fn open(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Transport>>> {
         let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("{what} in address {uri}"));
-        let host = uri.host().ok_or_else(|| wrong("no host"))?.trim_matches(['[', ']']).to_owned();
-        let port = uri.port_u16().ok_or_else(|| wrong("no port"))?;
-        let name = ServerName::try_from(host.clone()).map_err(|_| wrong("not a name"))?;
-        let socket = TcpStream::connect((host.as_str(), port)).await?;
-        socket.set_nodelay(true)?;
-        let stream = TlsConnector::from(self.0).connect(name, socket).await;
-        Ok(TokioIo::new(stream.map_err(|error| io::Error::new(error.kind(), HandshakeFailed(error)))?))
+        let host = uri.host().ok_or_else(|| wrong("no host"))?;
+        let socket =
+            Socket::connect_within(&format!("{host}:{}", uri.port_u16().unwrap_or(80)), CONNECT_TIMEOUT).await?;
+        if let Some(tcp) = socket.tcp() {
+            tcp.set_nodelay(true)?;
+            SockRef::from(tcp).set_tcp_user_timeout(self.ack_timeout)?;
+        }
+        let Some(config) = self.tls else { return Ok(TokioIo::new(Box::new(socket))) };
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| wrong("not a name"))?;
+        match tokio::time::timeout(CONNECT_TIMEOUT, TlsConnector::from(config).connect(name, socket)).await {
+            Ok(Ok(stream)) => Ok(TokioIo::new(Box::new(stream))),
+            Ok(Err(error)) => Err(io::Error::new(error.kind(), HandshakeFailed(error))),
+            Err(_) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the TLS handshake timed out: the peer is stopped or overloaded, or the link drops large packets",
+            )),
+        }
     }
 }
 
-impl tower_service::Service<Uri> for MutualTlsConnector {
-    type Response = TokioIo<TlsStream<TcpStream>>;
+impl tower_service::Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Transport>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
@@ -178,25 +200,6 @@ impl tower_service::Service<Uri> for MutualTlsConnector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         Box::pin(self.clone().open(uri))
-    }
-}
-
-/// A connector without TLS that, unlike tonic's own, reaches a simulated network.
-#[derive(Clone)]
-struct PlainConnector;
-
-impl tower_service::Service<Uri> for PlainConnector {
-    type Response = TokioIo<Socket>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
-        Box::pin(async move { Socket::connect(&address).await.map(TokioIo::new) })
     }
 }
 

@@ -9,6 +9,7 @@ pub mod channel;
 mod compat;
 pub mod http;
 pub mod ids;
+pub mod links;
 pub mod listener;
 pub mod messages;
 pub mod options;

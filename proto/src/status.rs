@@ -130,6 +130,12 @@ pub fn is_refused(status: &Status) -> bool {
     io_causes(status).any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
+/// Whether no connection could be opened, so the request was never sent.
+pub fn is_unsent(status: &Status) -> bool {
+    std::iter::successors(std::error::Error::source(status), |error| (*error).source())
+        .any(|error| error.is::<tonic::ConnectError>())
+}
+
 /// Whether the connection failed in its TLS handshake.
 pub fn is_handshake_failure(status: &Status) -> bool {
     io_causes(status).any(|error| error.get_ref().is_some_and(|inner| inner.is::<HandshakeFailed>()))
@@ -154,12 +160,12 @@ pub fn is_busy(status: &Status) -> bool {
     status.details() == BUSY
 }
 
-fn describe(status: &Status) -> String {
+pub(crate) fn describe(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut source = std::error::Error::source(status);
     while let Some(cause) = source {
         let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
+        if !text.contains(&cause_text) && cause_text != "transport error" {
             text = format!("{text}: {cause_text}");
         }
         source = cause.source();

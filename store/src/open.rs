@@ -68,22 +68,22 @@ fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Ar
     let location = spec.location.as_str();
     #[cfg(feature = "testing")]
     if let Some(open) = crate::simulated::opener() {
-        return Ok(Arc::new(Retrying::new(open(location)?, S3Store::RETRY)));
+        return Ok(Arc::new(Retrying::direct(open(location)?, S3Store::RETRY, location)));
     }
     match location.split_once("://") {
         Some(("file", path)) => local(spec, path, access),
         None if location.starts_with('/') => local(spec, location, access),
         Some(_) if azure::serves(location, &spec.properties) => {
             let azure = AzureStore::open(spec, parts, Scale::default())?;
-            Ok(Arc::new(Retrying::new(Arc::new(azure), S3Store::RETRY)))
+            Ok(Arc::new(Retrying::direct(Arc::new(azure), S3Store::RETRY, location)))
         }
         Some((scheme, _)) if SCHEMES.contains(&scheme) => {
             let s3 = S3Store::open(spec, parts)?;
-            Ok(Arc::new(Retrying::new(Arc::new(s3), S3Store::RETRY)))
+            Ok(Arc::new(Retrying::direct(Arc::new(s3), S3Store::RETRY, location)))
         }
         Some(("hdfs", _)) => {
             let hdfs = HdfsStore::open(spec, access, parts)?;
-            Ok(Arc::new(Retrying::new(Arc::new(hdfs), HdfsStore::RETRY)))
+            Ok(Arc::new(Retrying::direct(Arc::new(hdfs), HdfsStore::RETRY, location)))
         }
         Some(("null", _)) => Err(Error::not_supported(format!(
             "location '{location}' is for benchmarks; a broker serves it when its option allow_null is true"

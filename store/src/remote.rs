@@ -23,14 +23,13 @@ use brokers::{Brokers, Client};
 use bytes::Bytes;
 use coffer_proto::bulk::{self, Messages};
 use coffer_proto::channel::SMALL_OBJECT_BYTES;
-use coffer_proto::status::from_status_naming;
 use coffer_proto::v1;
 use coffer_proto::v1::batches_client::BatchesClient;
 use coffer_proto::v1::uploads_client::UploadsClient;
 use coffer_proto::v1::write_answer::Kind;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -172,7 +171,9 @@ impl RemoteStore {
             |client, wait_ms| {
                 let (go, ready) = oneshot::channel();
                 let messages = upload.messages(v1::OpenWrite { wait_ms, ..open.clone() }, ready);
-                async move { await_stored(bulk::write(client.channel, digests, messages), go).await }
+                async move {
+                    await_stored(bulk::write_object(client.channel, digests, client.has_fallback, messages), go).await
+                }
             },
         );
         let answer = asked.await;
@@ -199,21 +200,12 @@ impl RemoteStore {
             },
         );
         let (answer, broker) = asked.await.context(|| format!("list '{prefix}'"))?;
-        Ok(with_broker_errors(answer.into_inner(), &broker.name))
+        Ok(self.brokers.messages(broker, answer.into_inner()))
     }
 }
 
 fn info(info: v1::ObjectInfo) -> ObjectInfo {
     ObjectInfo { path: info.path, bytes: info.bytes, modified_ms: info.modified_ms }
-}
-
-/// Converts a message stream's statuses to errors that name the broker.
-fn with_broker_errors<T: Send + 'static>(
-    messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
-    broker: &str,
-) -> stream::BoxStream<'static, Result<T>> {
-    let broker = broker.to_owned();
-    messages.map(move |message| message.map_err(|status| from_status_naming(&status, &broker))).boxed()
 }
 
 /// Verifies a chunk's offset and CRC32C, and advances `next`. After an error, a retry resumes at `next`.
@@ -288,14 +280,14 @@ impl Store for RemoteStore {
         let asked = self.brokers.call(
             || 0,
             |client, wait_ms| {
-                let request = stream::iter([v1::ReadRequest { wait_ms, ..request.clone() }]);
-                async move { await_response(READY_TIMEOUT, bulk::call(client.channel, bulk::READ, request)).await }
+                let request = v1::ReadRequest { wait_ms, ..request.clone() };
+                await_response(READY_TIMEOUT, bulk::read_object(client.channel, client.has_fallback, request))
             },
         );
         let (answer, broker) = asked.await.context(|| format!("get '{path}'"))?;
         let (path, name) = (path.to_owned(), broker.name.clone());
         let mut next = range.start;
-        let chunks = with_broker_errors(answer, &broker.name).map(move |chunk: Result<v1::ReadChunk>| {
+        let chunks = self.brokers.messages(broker, answer).map(move |chunk: Result<v1::ReadChunk>| {
             let data = chunk.and_then(|chunk| verify_chunk(chunk, &mut next, &name));
             data.context(|| format!("get '{path}'"))
         });
@@ -333,9 +325,7 @@ impl Store for RemoteStore {
             },
         );
         match asked.await.context(|| format!("list '{prefix}'")) {
-            Ok((answer, broker)) => {
-                Ok(with_broker_errors(answer.into_inner(), &broker.name).map_ok(Into::into).boxed())
-            }
+            Ok((answer, broker)) => Ok(self.brokers.messages(broker, answer.into_inner()).map_ok(Into::into).boxed()),
             // Fall back to a plain listing for an older broker that lacks ListEntries.
             Err(error) if error.kind() == ErrorKind::NotSupported => {
                 crate::plain_entries(self, prefix, recursive).await
@@ -356,9 +346,7 @@ impl Store for RemoteStore {
             },
         );
         match asked.await.context(|| format!("list '{first}'")) {
-            Ok((answer, broker)) => {
-                Ok(with_broker_errors(answer.into_inner(), &broker.name).map_ok(Into::into).boxed())
-            }
+            Ok((answer, broker)) => Ok(self.brokers.messages(broker, answer.into_inner()).map_ok(Into::into).boxed()),
             // An older broker lacks the service. Whole folders can be listed singly, but a start may match thousands.
             Err(error)
                 if error.kind() == ErrorKind::NotSupported && starts.iter().all(|start| start.ends_with('/')) =>
@@ -489,7 +477,7 @@ fn timeout_status(limit: Duration) -> Status {
 }
 
 /// Waits up to `limit` for a response, or the start of a response stream. The rest of a stream has no deadline: it may
-/// be long, and keep-alive detects dead peers.
+/// be long, and probes detect dead peers.
 async fn await_response<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     tokio::time::timeout(limit, call).await.unwrap_or_else(|_| Err(timeout_status(limit)))
 }

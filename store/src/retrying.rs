@@ -6,15 +6,18 @@
 //! - `put` consumes its body, and a `rename` whose response was lost would fail if repeated. Both are attempted once,
 //!   and the caller decides whether to retry.
 
+mod link;
 mod listing;
 
 use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
-use coffer_stdx::Result;
-use coffer_stdx::retry::Policy;
+use coffer_stdx::error::Reason;
+use coffer_stdx::retry::{self, Policy};
+use coffer_stdx::{Error, Result};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use link::{StorageLink, observe};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +29,9 @@ const RETRY_DEADLINE: Duration = Duration::from_secs(18);
 const MAX_INTERRUPTIONS: u32 = 3;
 
 /// A store wrapper that retries transient failures.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Retrying {
+    link: Option<StorageLink>,
     inner: Arc<dyn Store>,
     policy: Policy,
 }
@@ -35,14 +39,24 @@ pub struct Retrying {
 impl Retrying {
     /// Wraps `inner`, retrying according to `policy`.
     pub fn new(inner: Arc<dyn Store>, policy: Policy) -> Retrying {
-        Retrying { inner, policy }
+        Retrying { inner, policy, link: None }
+    }
+
+    /// For a storage that this process reaches without a broker.
+    pub(crate) fn direct(inner: Arc<dyn Store>, policy: Policy, location: &str) -> Retrying {
+        Retrying { link: Some(StorageLink { location: location.into(), store: Arc::clone(&inner) }), inner, policy }
+    }
+
+    async fn retry<T, F: Future<Output = Result<T>>>(&self, attempt: impl FnMut() -> F) -> Result<T> {
+        observe(self.link.as_ref(), self.policy.run_within(RETRY_DEADLINE, attempt)).await
     }
 }
 
 /// A body being read, with the state needed to resume it.
 struct ResumableBody {
-    inner: Arc<dyn Store>,
-    policy: Policy,
+    store: Retrying,
+    /// How long a chunk may take if the reader has a fallback. Otherwise the store's own timeout applies.
+    stall_limit: Option<Duration>,
     path: String,
     rest: Range<u64>,
     body: ByteStream,
@@ -52,34 +66,49 @@ struct ResumableBody {
 impl ResumableBody {
     async fn next(mut self) -> Result<Option<(bytes::Bytes, ResumableBody)>> {
         loop {
-            match self.body.try_next().await {
+            match observe(self.store.link.as_ref(), next_chunk(&mut self.body, self.stall_limit)).await {
                 Ok(Some(chunk)) => {
                     self.rest.start += chunk.len() as u64;
                     self.interruptions = 0;
                     return Ok(Some((chunk, self)));
                 }
                 Ok(None) => return Ok(None),
+                // The reader resumes through its fallback.
+                Err(error) if self.stall_limit.is_some() && error.reason() == Some(Reason::TransferStalled) => {
+                    return Err(error);
+                }
                 Err(error) if self.interruptions >= MAX_INTERRUPTIONS || !error.kind().is_transient() => {
                     return Err(error);
                 }
                 Err(error) => {
                     tracing::warn!(path = self.path, at = self.rest.start, %error, "download interrupted; resuming");
                     self.interruptions += 1;
-                    self.body = self.policy.run(|| self.inner.get(&self.path, Some(self.rest.clone()))).await?;
+                    let resumed = self.store.policy.run(|| self.store.inner.get(&self.path, Some(self.rest.clone())));
+                    self.body =
+                        observe(self.store.link.as_ref(), retry::with_fallback(self.stall_limit.is_some(), resumed))
+                            .await?;
                 }
             }
         }
     }
 }
 
+async fn next_chunk(body: &mut ByteStream, limit: Option<Duration>) -> Result<Option<bytes::Bytes>> {
+    let Some(limit) = limit else { return body.try_next().await };
+    tokio::time::timeout(limit, body.try_next()).await.unwrap_or_else(|_| {
+        Err(Error::unavailable(format!("the storage sent no data for {} s", limit.as_secs()))
+            .with_reason(Reason::TransferStalled))
+    })
+}
+
 #[async_trait]
 impl Store for Retrying {
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
-        self.inner.put(path, body, options).await
+        observe(self.link.as_ref(), self.inner.put(path, body, options)).await
     }
 
     async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
-        self.inner.put_metadata(path, body, options).await
+        observe(self.link.as_ref(), self.inner.put_metadata(path, body, options)).await
     }
 
     async fn required_digests(&self) -> Result<Option<DigestKinds>> {
@@ -93,14 +122,14 @@ impl Store for Retrying {
         digests: BodyDigests,
         options: PutOptions,
     ) -> Result<ObjectInfo> {
-        self.inner.put_unbuffered(path, body, digests, options).await
+        observe(self.link.as_ref(), self.inner.put_unbuffered(path, body, digests, options)).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        let body = self.policy.run_within(RETRY_DEADLINE, || self.inner.get(path, range.clone())).await?;
+        let body = self.retry(|| self.inner.get(path, range.clone())).await?;
         let reading = ResumableBody {
-            inner: Arc::clone(&self.inner),
-            policy: self.policy,
+            store: self.clone(),
+            stall_limit: Some(retry::time_limit(Duration::MAX)).filter(|limit| *limit < Duration::MAX),
             path: path.to_owned(),
             rest: range.unwrap_or(0..u64::MAX),
             body,
@@ -110,47 +139,47 @@ impl Store for Retrying {
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.stat(path)).await
+        self.retry(|| self.inner.stat(path)).await
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
-        let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
+        let (store, prefix) = (self.clone(), prefix.to_owned());
         let list = move || {
-            let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
-            async move { policy.run_within(RETRY_DEADLINE, || inner.list(&prefix)).await }.boxed()
+            let (store, prefix) = (store.clone(), prefix.clone());
+            async move { store.retry(|| store.inner.list(&prefix)).await }.boxed()
         };
         listing::resumable(list, |info| &info.path).await
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
-        let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
+        let (store, prefix) = (self.clone(), prefix.to_owned());
         let list = move || {
-            let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
-            async move { policy.run_within(RETRY_DEADLINE, || inner.children(&prefix)).await }.boxed()
+            let (store, prefix) = (store.clone(), prefix.clone());
+            async move { store.retry(|| store.inner.children(&prefix)).await }.boxed()
         };
         listing::resumable(list, Child::path).await
     }
 
     async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
-        let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
+        let (store, prefix) = (self.clone(), prefix.to_owned());
         let list = move || {
-            let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
-            async move { policy.run_within(RETRY_DEADLINE, || inner.entries(&prefix, recursive)).await }.boxed()
+            let (store, prefix) = (store.clone(), prefix.clone());
+            async move { store.retry(|| store.inner.entries(&prefix, recursive)).await }.boxed()
         };
         listing::resumable(list, Entry::path).await
     }
 
     async fn scan(&self, starts: &[String]) -> Result<EntryStream> {
-        let (inner, starts, policy) = (Arc::clone(&self.inner), Arc::<[String]>::from(starts), self.policy);
+        let (store, starts) = (self.clone(), Arc::<[String]>::from(starts));
         let list = move || {
-            let (inner, starts) = (Arc::clone(&inner), Arc::clone(&starts));
-            async move { policy.run_within(RETRY_DEADLINE, || inner.scan(&starts)).await }.boxed()
+            let (store, starts) = (store.clone(), Arc::clone(&starts));
+            async move { store.retry(|| store.inner.scan(&starts)).await }.boxed()
         };
         listing::resumable(list, Entry::path).await
     }
 
     async fn delete_many(&self, paths: &[String]) -> Result<()> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.delete_many(paths)).await
+        self.retry(|| self.inner.delete_many(paths)).await
     }
 
     fn has_folders(&self) -> bool {
@@ -158,7 +187,7 @@ impl Store for Retrying {
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.delete(path, recursive)).await
+        self.retry(|| self.inner.delete(path, recursive)).await
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -166,19 +195,19 @@ impl Store for Retrying {
     }
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.lock_state(path)).await
+        self.retry(|| self.inner.lock_state(path)).await
     }
 
     async fn lock_support(&self, path: &str) -> Result<LockSupport> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.lock_support(path)).await
+        self.retry(|| self.inner.lock_support(path)).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.lock(path, retention)).await
+        self.retry(|| self.inner.lock(path, retention)).await
     }
 
     async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
-        self.policy.run_within(RETRY_DEADLINE, || self.inner.purge(path, recursive)).await
+        self.retry(|| self.inner.purge(path, recursive)).await
     }
 
     fn may_be_mount_point(&self) -> bool {
@@ -243,8 +272,8 @@ mod tests {
         let whole = store(|_| None).await;
         let broken = stream::iter([Ok(bytes::Bytes::from("345")), Err(Error::unavailable("reset"))]).boxed();
         let reading = ResumableBody {
-            inner: whole.inner,
-            policy: QUICK,
+            store: Retrying::new(whole.inner, QUICK),
+            stall_limit: None,
             path: "a".to_owned(),
             rest: 3..8,
             body: broken,

@@ -10,7 +10,7 @@
 //! `upload`. An unresponsive service fails a call in under 20 s; a slow transfer continues as long as it makes progress
 //! (`progress`).
 //!
-//! Modules, bottom to top: `names`, `schemes`, `self_signed` | `transport` | `settings`, `failure`, `parts` | `splitter`,
+//! Modules, bottom to top: `names`, `schemes`, `pools` | `transport` | `settings`, `failure`, `parts` | `splitter`,
 //! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `read`, `sweep`, `unbuffered`, `upload`.
 
 mod client;
@@ -22,11 +22,11 @@ mod locks;
 mod names;
 mod pages;
 pub(crate) mod parts;
+mod pools;
 pub(crate) mod progress;
 mod read;
 mod renewal;
 mod schemes;
-mod self_signed;
 mod settings;
 pub(crate) mod splitter;
 mod sweep;

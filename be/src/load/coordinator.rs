@@ -15,7 +15,7 @@ use crate::load::targets::{LoadHead, Rows, Target};
 use crate::tablet::rowset::from_arrow;
 use arrow::array::RecordBatch;
 use arrow::compute::interleave_record_batch;
-use coffer_proto::v1;
+use coffer_proto::{links, v1};
 use coffer_rowset::tombstone;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Layout, Router, Schema};
@@ -29,6 +29,8 @@ use tokio::time::Instant;
 /// A backend gets twice the time that the majority needed to make the rows durable, plus this grace period. A slower
 /// backend is excluded from the load and repaired later.
 const FINISH_GRACE: Duration = Duration::from_secs(2);
+/// The grace period of a backend behind a bad link, which may just have healed.
+const BAD_LINK_GRACE: Duration = Duration::from_millis(200);
 /// While sending rows, the total wait for one slow backend is limited to this plus the time the load spent on
 /// everything else.
 const SEND_GRACE: Duration = Duration::from_secs(5);
@@ -311,7 +313,13 @@ impl Coordinator {
                 }
             }
             if until.is_none() && self.may_drop_slow_backends() && self.has_majorities(&found) {
-                until = Some(Instant::now() + begun.elapsed() + FINISH_GRACE);
+                let is_cut_off = |backend| {
+                    self.addresses.get(backend).is_none_or(|address| {
+                        links::fault(address).is_some_and(|fault| fault.cause != links::Cause::Refused)
+                    })
+                };
+                let grace = if failures.keys().all(is_cut_off) { BAD_LINK_GRACE } else { FINISH_GRACE };
+                until = Some(Instant::now() + begun.elapsed() + grace);
             }
         }
         self.collect(&found, &failures).map(|tablets| Written { rows: self.sent.values().sum(), tablets, bytes })

@@ -12,9 +12,9 @@ use crate::load::senders::Sender;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
-use coffer_proto::status;
 use coffer_proto::v1::tablets_client::TabletsClient;
 use coffer_proto::v1::{self, write_message};
+use coffer_proto::{links, status};
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use std::sync::{Arc, OnceLock};
@@ -217,14 +217,20 @@ async fn send(
         }
     });
     let mut client = TabletsClient::new(deps.cluster.channel(address)?).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let written = client.write(tokio_stream::once(open).chain(batches)).await;
+    let written = links::guard(address, links::PATIENCE, client.write(tokio_stream::once(open).chain(batches))).await;
     // An encoding failure aborted the load on the backend; report it as the cause.
     if let Ok(error) = failure.try_recv() {
         return Err(error);
     }
     written
         .map(|reply| reply.into_inner().tablets)
-        .map_err(|error| status::from_status(&error, &format!("backend {address}")))
+        .map_err(|error| status::from_status(&error, &link_name(deps, address)))
+}
+
+/// Names both ends, because either may be the one that is cut off.
+fn link_name(deps: &LoadDeps, address: &str) -> String {
+    let own = deps.cluster.leader().map_or(0, |leader| leader.backend_id);
+    format!("the link from the coordinator (backend {own}) to backend {address}")
 }
 
 #[cfg(test)]

@@ -22,7 +22,9 @@ use tonic::transport::Channel;
 pub async fn run(ctx: &TaskContext, work: v1::CloneTablet) -> Result<Output> {
     let id = work.tablet_id;
     let mut last = Error::unavailable(format!("tablet {id} has no replica to copy from"));
-    for source in &work.sources {
+    let mut sources = Vec::from_iter(&work.sources);
+    sources.sort_by_cached_key(|source| coffer_proto::links::fault(source).is_some());
+    for source in sources {
         ctx.check()?;
         match clone_from(ctx, &work, source).await {
             Ok(()) => {

@@ -6,6 +6,7 @@ use crate::transfer::limits::{PEER_SLOTS, PEER_STREAM_BYTES, PEER_STREAM_FILES, 
 use crate::transfer::plan::Want;
 use crate::transfer::receive::{Sink, Targets};
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
+use coffer_proto::links;
 use coffer_proto::v1::replicas_client::ReplicasClient;
 use coffer_proto::{status, v1};
 use coffer_repo::Checksum;
@@ -20,6 +21,7 @@ use tonic::transport::Channel;
 /// A connection to another backend, for one run of a task.
 #[derive(Debug)]
 pub(super) struct Peer {
+    address: String,
     pub(super) name: String,
     job: u64,
     client: ReplicasClient<Channel>,
@@ -54,6 +56,7 @@ impl Peer {
     pub(super) fn connect(address: &str, job: u64) -> Result<Peer> {
         let client = ReplicasClient::new(channel::connect(address)?).max_decoding_message_size(MAX_MESSAGE_BYTES);
         Ok(Peer {
+            address: address.to_owned(),
             name: format!("backend {address}"),
             job,
             client,
@@ -64,6 +67,8 @@ impl Peer {
 
     async fn with_timeout<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T> {
         let late = |_| Error::timeout(format!("{} sent no message for {} s", self.name, self.timeout.as_secs()));
+        // The repository has the same files, so there is no need to wait for a bad link.
+        let call = links::guard(&self.address, Duration::ZERO, call);
         let answer = tokio::time::timeout(self.timeout, call).await.map_err(late)?;
         answer.map_err(|error| status::from_status(&error, &self.name))
     }

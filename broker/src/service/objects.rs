@@ -9,6 +9,7 @@ use coffer_proto::bulk::{self, Messages};
 use coffer_proto::status::to_status;
 use coffer_proto::v1;
 use coffer_proto::v1::write_answer::Kind;
+use coffer_stdx::retry::with_fallback;
 use coffer_stdx::{Error, Result};
 use coffer_store::budget::Permit;
 use coffer_store::{ByteStream, ObjectInfo, PutOptions, rechunk, s3};
@@ -39,11 +40,13 @@ impl tonic::codegen::Service<Request<Body>> for Objects {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let service = self.0.clone();
+        let (service, has_fallback) = (self.0.clone(), bulk::has_fallback(&request));
         async move {
             Ok(match request.uri().path() {
-                bulk::READ => bulk::answer(service.read(bulk::requests(request)).await),
-                bulk::WRITE => bulk::answer(service.write(bulk::digests(&request), bulk::requests(request)).await),
+                bulk::READ => bulk::answer(service.read(has_fallback, bulk::requests(request)).await),
+                bulk::WRITE => {
+                    bulk::answer(service.write(has_fallback, bulk::digests(&request), bulk::requests(request)).await)
+                }
                 other => Status::unimplemented(format!("{other} is not a method of this broker")).into_http(),
             })
         }
@@ -52,7 +55,11 @@ impl tonic::codegen::Service<Request<Body>> for Objects {
 }
 
 impl Service {
-    async fn read(&self, mut requests: Messages<v1::ReadRequest>) -> Result<Messages<v1::ReadChunk>, Status> {
+    async fn read(
+        &self,
+        has_fallback: bool,
+        mut requests: Messages<v1::ReadRequest>,
+    ) -> Result<Messages<v1::ReadChunk>, Status> {
         let Some(request) = requests.try_next().await? else {
             return Err(to_status(&Error::invalid("a read must say what it reads")));
         };
@@ -63,7 +70,7 @@ impl Service {
             Err(why) => return Err(running.refuse(&why)),
         };
         let mut offset = request.offset;
-        let body = match running.run(self.read_body(request)).await {
+        let body = match with_fallback(has_fallback, running.run(self.read_body(request))).await {
             Ok(body) => body,
             Err(error) => return Err(running.fail(&error)),
         };
@@ -89,6 +96,7 @@ impl Service {
 
     async fn write(
         &self,
+        has_fallback: bool,
         digests: Option<v1::BodyDigests>,
         mut messages: Messages<v1::WriteObject>,
     ) -> Result<Messages<v1::WriteAnswer>, Status> {
@@ -105,7 +113,7 @@ impl Service {
         };
         let (ready, asked) = oneshot::channel();
         let put = running.run(self.clone().write_body(Incoming { open, digests, messages, ready, permit }));
-        Ok(running.into_responses(put_responses(put.boxed(), asked)))
+        Ok(running.into_responses(put_responses(with_fallback(has_fallback, put).boxed(), asked)))
     }
 
     async fn read_body(&self, request: v1::ReadRequest) -> Result<ByteStream> {

@@ -2,6 +2,7 @@
 
 use crate::gateway;
 use coffer_proto::trust::Refusal;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
 use object_store::client::{HttpError, HttpErrorKind};
 use std::error::Error as StdError;
@@ -66,7 +67,8 @@ impl Failure {
                 (ErrorKind::Invalid, "A blob's name cannot be listed; move that blob out of the location")
             }
         };
-        let error = Error::new(kind, format!("{doing}: {self}"));
+        let reason = matches!(self, Failure::Stalled(_)).then_some(Reason::TransferStalled);
+        let error = Error::new(kind, format!("{doing}: {self}")).with_reason(reason);
         match advice {
             Some(advice) => error.with_lead(format_args!("Azure Blob Storage is not available; {advice}")),
             None if lead.is_empty() => error,

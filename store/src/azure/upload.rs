@@ -129,7 +129,7 @@ impl<'a> Upload<'a> {
             };
             let uses_own_memory = permit.is_none();
             let sent = put_block(self.store.clone(), self.blob.clone(), number, block);
-            blocks.in_flight.spawn(sent.inspect(move |_| drop(permit)));
+            blocks.in_flight.spawn(coffer_stdx::retry::carried(sent.inspect(move |_| drop(permit))));
             if uses_own_memory {
                 blocks.join_next().await?;
             }

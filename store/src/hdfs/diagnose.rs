@@ -12,10 +12,10 @@ use super::pool::Cluster;
 use super::replica::{DatanodeId, DatanodeInfo, LocatedBlock};
 use super::settings::ClusterSettings;
 use coffer_stdx::Error;
+use coffer_stdx::net::Socket;
 use prost::Message;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -165,7 +165,7 @@ async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<Strin
 /// because the kernel accepts connections for a hung process.
 pub(super) async fn connects(address: &str) -> Result<(), String> {
     let ended = async {
-        let mut connection = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
+        let mut connection = Socket::connect(address).await.map_err(|error| error.to_string())?;
         // Any form of close counts, including a reset.
         let _ = connection.shutdown().await;
         let _ = connection.read_u8().await;
@@ -198,7 +198,7 @@ async fn call_namenodes(settings: &ClusterSettings, method: &str, request: &[u8]
 }
 
 async fn call_namenode(settings: &ClusterSettings, address: &str, method: &str, request: &[u8]) -> Option<Vec<u8>> {
-    let mut connection = TcpStream::connect(address).await.ok()?;
+    let mut connection = Socket::connect(address).await.ok()?;
     let mut sent = PREAMBLE.to_vec();
     let client: Vec<u8> = Uuid::new_v4().as_bytes().to_vec();
     let user = UserInformation { effective_user: settings.user.clone().or_else(own_user) };

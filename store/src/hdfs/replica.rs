@@ -1,11 +1,11 @@
 //! Reads a part of one replica from its DataNode, to learn whether it is damaged. Simple authentication only.
 
+use coffer_stdx::net::Socket;
 use prost::Message;
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 
 /// Version 28 of the data transfer protocol, and the operation READ_BLOCK.
 const READ_BLOCK: [u8; 3] = [0, 28, 81];
@@ -55,7 +55,7 @@ async fn read(address: &str, block: &LocatedBlock, range: &Range<u64>) -> io::Re
     let base = BaseHeader { block: block.id.clone(), token: block.token.clone() };
     let header = OperationHeader { base, client: "coffer-replica-check".to_owned() };
     let request = ReadBlock { header, offset: range.start, length: range.end - range.start };
-    let mut connection = BufReader::new(TcpStream::connect(address).await?);
+    let mut connection = BufReader::new(Socket::connect(address).await?);
     connection.write_all(&[&READ_BLOCK[..], &request.encode_length_delimited_to_vec()].concat()).await?;
     let length = read_varint(&mut connection).await?;
     let response = Response::decode(&read_bytes(&mut connection, length).await?[..])?;
@@ -81,7 +81,7 @@ async fn read(address: &str, block: &LocatedBlock, range: &Range<u64>) -> io::Re
 }
 
 /// The number of data bytes in the next packet; `None` if they fail their checksums.
-async fn read_packet(connection: &mut BufReader<TcpStream>, checksum: &Checksum) -> io::Result<Option<usize>> {
+async fn read_packet(connection: &mut BufReader<Socket>, checksum: &Checksum) -> io::Result<Option<usize>> {
     // The payload length includes its own four bytes.
     let payload_bytes = (connection.read_u32().await? as usize).saturating_sub(4);
     let header_bytes = usize::from(connection.read_u16().await?);
@@ -97,7 +97,7 @@ async fn read_packet(connection: &mut BufReader<TcpStream>, checksum: &Checksum)
     Ok(data.chunks(checksum.chunk_bytes.max(1) as usize).zip(sums.chunks(4)).all(matches).then_some(data.len()))
 }
 
-async fn read_varint(connection: &mut BufReader<TcpStream>) -> io::Result<usize> {
+async fn read_varint(connection: &mut BufReader<Socket>) -> io::Result<usize> {
     let mut value = 0;
     for shift in [0, 7, 14, 21] {
         let byte = connection.read_u8().await?;
@@ -109,7 +109,7 @@ async fn read_varint(connection: &mut BufReader<TcpStream>) -> io::Result<usize>
     Err(io::ErrorKind::InvalidData.into())
 }
 
-async fn read_bytes(connection: &mut BufReader<TcpStream>, length: usize) -> io::Result<Vec<u8>> {
+async fn read_bytes(connection: &mut BufReader<Socket>, length: usize) -> io::Result<Vec<u8>> {
     if length > MAX_MESSAGE_BYTES {
         return Err(io::ErrorKind::InvalidData.into());
     }

@@ -4,28 +4,26 @@
 //! byte has been sent. If all brokers are out of memory, the request queues at the first of them. A broker that cannot
 //! reach the storage returns the error, and the retry goes to another broker (`recent_failures`).
 //!
-//! A slow storage may delay a call, but a broker that accepts connections and never responds (stopped, swapping,
-//! partitioned) must not. So the client pings the broker while it waits, on a separate connection that a body's flow
-//! control cannot block. A broker that misses a ping counts as unreachable. An upload in progress is abandoned only
-//! after several missed pings, because its body would have to be read and sent again.
+//! A slow storage may delay a call, but a broker that is stopped or cut off must not. So a call ends when the link to its
+//! broker turns out to be bad ([`links`]), and later calls try that broker last. Without another broker that seems to work,
+//! a call waits longer, and an upload in progress longest, because its body would have to be read and sent again.
 
 use super::recent_failures;
-use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_bulk};
-use coffer_proto::status::{from_status_naming, is_busy, is_refused, is_transport};
-use coffer_proto::v1::PingRequest;
+use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect_bulk};
+use coffer_proto::links;
+use coffer_proto::status::{from_status_naming, is_busy, is_transport};
 use coffer_proto::v1::broker_client::BrokerClient;
 use coffer_stdx::{Error, ErrorKind, Result};
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Interval between pings while waiting for a response, and the delay before the first.
-const PING_INTERVAL: Duration = Duration::from_secs(3);
-/// Timeout for one ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Consecutive missed pings, with no bytes sent, after which an upload in progress is abandoned.
-const MAX_MISSED_PINGS: u32 = 3;
+/// How long a transfer in progress waits on a bad link, if no other broker could take it over.
+const TRANSFER_PATIENCE: Duration = Duration::from_secs(35);
 /// How long a broker may wait for memory while other brokers are untried, in milliseconds.
 const MEMORY_WAIT_MS: u32 = 1_000;
 
@@ -35,6 +33,8 @@ pub(super) struct Client {
     pub(super) calls: BrokerClient<Channel>,
     /// The channel for streaming object bytes.
     pub(super) channel: Channel,
+    /// Whether another broker seems to work.
+    pub(super) has_fallback: bool,
 }
 
 /// The brokers that serve one location, and which of them to try first.
@@ -48,7 +48,7 @@ pub(super) struct Broker {
     /// The broker's name in messages: "broker host:port".
     pub(super) name: String,
     client: Client,
-    pings: BrokerClient<Channel>,
+    address: String,
 }
 
 /// Why a call moved on to the next broker.
@@ -81,8 +81,42 @@ impl Brokers {
     fn in_order(&self) -> Vec<usize> {
         let first = self.preferred.load(Ordering::Relaxed);
         let mut candidates: Vec<usize> = (0..self.all.len()).map(|turn| (first + turn) % self.all.len()).collect();
-        candidates.sort_by_cached_key(|at| recent_failures::last_failure(&self.location, &self.all[*at].name));
+        candidates.sort_by_cached_key(|at| self.setbacks(&self.all[*at]));
         candidates
+    }
+
+    /// Whether the link to a broker is bad, and when it last failed to reach the storage.
+    fn setbacks(&self, broker: &Broker) -> (bool, Option<tokio::time::Instant>) {
+        (links::fault(&broker.address).is_some(), recent_failures::last_failure(&self.location, &broker.name))
+    }
+
+    fn has_fallback(&self, broker: &Broker) -> bool {
+        self.all.iter().any(|other| other.address != broker.address && self.setbacks(other) == (false, None))
+    }
+
+    /// The rest of a broker's answer, with errors that name it. After an error, the retry goes to another broker.
+    pub(super) fn messages<T: Send + 'static>(
+        &self,
+        broker: &Broker,
+        messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T>> {
+        let patience = if self.has_fallback(broker) { Duration::ZERO } else { TRANSFER_PATIENCE };
+        let names = Arc::new((self.location.clone(), broker.address.clone(), broker.name.clone()));
+        let next = move |mut messages: BoxStream<'static, Result<T, Status>>| {
+            let names = Arc::clone(&names);
+            async move {
+                let (location, address, name) = &*names;
+                let next = links::guard(address, patience, messages.try_next()).await.map_err(|status| {
+                    let error = from_status_naming(&status, name);
+                    if !is_transport(&status) && error.kind().is_transient() {
+                        recent_failures::record_failure(location, name);
+                    }
+                    error
+                });
+                Ok(next?.map(|message| (message, messages)))
+            }
+        };
+        stream::try_unfold(messages.boxed(), next).boxed()
     }
 
     /// Makes a call with fail-over. `request` receives a client and the broker's memory wait limit in milliseconds (0:
@@ -102,7 +136,9 @@ impl Brokers {
             let (mut busy, mut waits_for_memory) = (Vec::new(), Vec::new());
             for at in std::mem::take(&mut candidates) {
                 let broker = &self.all[at];
-                let outcome = broker.outcome(request(broker.client.clone(), wait), &sent).await;
+                let has_fallback = self.has_fallback(broker);
+                let call = request(Client { has_fallback, ..broker.client.clone() }, wait);
+                let outcome = broker.outcome(call, has_fallback, &sent).await;
                 if outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
                     recent_failures::record_failure(&self.location, &broker.name);
                 }
@@ -151,8 +187,11 @@ impl Broker {
         let calls = BrokerClient::new(channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let pings = BrokerClient::new(connect(address)?);
-        Ok(Broker { name: format!("broker {address}"), client: Client { calls, channel }, pings })
+        Ok(Broker {
+            name: format!("broker {address}"),
+            client: Client { calls, channel, has_fallback: false },
+            address: address.to_owned(),
+        })
     }
 
     /// Runs a call on this broker. Returns the response, an inner error that calls for fail-over, or an outer error
@@ -160,12 +199,13 @@ impl Broker {
     async fn outcome<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
+        has_fallback: bool,
         sent: impl Fn() -> u64,
     ) -> Result<Result<T, FailoverCause>> {
         let answer = tokio::select! {
             biased;
             answer = call => answer,
-            silent = self.until_unresponsive(sent) => Err(silent),
+            silent = self.until_unresponsive(has_fallback, sent) => Err(silent),
         };
         match answer {
             Ok(answer) => Ok(Ok(answer)),
@@ -173,33 +213,25 @@ impl Broker {
             Err(status) if is_transport(&status) => {
                 let error = self.error(&status);
                 tracing::warn!(broker = self.name, %error, "broker not reached");
+                links::suspect(&self.address);
                 Ok(Err(FailoverCause::Unreachable(error)))
             }
             Err(status) => Err(self.error(&status)),
         }
     }
 
-    /// Pings the broker, and completes with an error once it counts as unresponsive.
-    async fn until_unresponsive(&self, sent: impl Fn() -> u64) -> Status {
-        let mut watch = PingTracker::default();
+    /// Completes with an error once the link has been bad for too long, while no message of the body was sent.
+    async fn until_unresponsive(&self, has_fallback: bool, sent: impl Fn() -> u64) -> Status {
         loop {
-            tokio::time::sleep(PING_INTERVAL).await;
-            let mut pings = self.pings.clone();
-            let status = match tokio::time::timeout(PING_TIMEOUT, pings.ping(PingRequest::default())).await {
-                // A refused connection does not count as a missed ping: a stopping broker refuses new connections but
-                // finishes its calls, and a dead one has already failed the call.
-                Ok(Err(status)) if is_transport(&status) && !is_refused(&status) => Some(status),
-                Ok(_) => None,
-                Err(_) => Some(Status::unavailable(format!(
-                    "answered neither the request nor a ping within {} s; is its process stopped or its host overloaded or \
-                     cut off? See SHOW BROKER",
-                    PING_TIMEOUT.as_secs()
-                ))),
+            let before = sent();
+            let patience = match (has_fallback, before > 0) {
+                (true, false) => Duration::ZERO,
+                (true, true) | (false, false) => links::PATIENCE,
+                (false, true) => TRANSFER_PATIENCE,
             };
-            if watch.gives_up(status.is_none(), sent())
-                && let Some(status) = status
-            {
-                return status;
+            let fault = links::until_bad(&self.address, patience).await;
+            if sent() == before {
+                return Status::unavailable(fault.detail);
             }
         }
     }
@@ -207,22 +239,6 @@ impl Broker {
     /// Converts a status to an error that names this broker, since "permission denied" is useless without the host.
     fn error(&self, status: &Status) -> Error {
         from_status_naming(status, &self.name)
-    }
-}
-
-/// Counts missed pings during one call.
-#[derive(Debug, Default)]
-struct PingTracker {
-    missed: u32,
-    sent: u64,
-}
-
-impl PingTracker {
-    /// Records a ping result and returns whether to abandon the call. `sent` counts the body messages sent.
-    fn gives_up(&mut self, answered: bool, sent: u64) -> bool {
-        let moves = std::mem::replace(&mut self.sent, sent) != sent;
-        self.missed = if answered || moves { 0 } else { self.missed + 1 };
-        !answered && (sent == 0 || self.missed >= MAX_MISSED_PINGS)
     }
 }
 
@@ -286,24 +302,13 @@ mod tests {
         assert_eq!(*alone.waits.lock().unwrap(), [0]);
     }
 
-    #[test]
-    fn an_upload_in_progress_survives_a_few_missed_pings() {
-        let mut watch = PingTracker::default();
-        assert!(watch.gives_up(false, 0), "another broker can be asked at once");
-        let mut watch = PingTracker::default();
-        // Progress in sending resets the count of missed pings.
-        let pings = [(false, 1), (false, 9), (false, 9), (false, 9), (true, 9), (false, 9), (false, 9), (false, 9)];
-        let given_up = pings.map(|(answered, sent)| watch.gives_up(answered, sent));
-        assert_eq!(given_up, [false, false, false, false, false, false, false, true]);
-    }
-
     #[tokio::test]
-    async fn a_closed_port_is_distinguished_from_an_unresponsive_broker() {
-        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let broker = Broker::open(&closed.to_string()).unwrap();
-        let status = broker.pings.clone().ping(PingRequest::default()).await.unwrap_err();
-        assert!(is_transport(&status) && is_refused(&status), "{status:?}");
-        assert!(!is_refused(&Status::unavailable("no answer")));
+    async fn a_broker_behind_a_bad_link_is_tried_last_by_every_store() {
+        let faults = links::check(&["127.0.0.1:7".to_owned()]).await;
+        assert_eq!(faults["127.0.0.1:7"].cause, links::Cause::Refused);
+        let brokers = Brokers::open("s3://any", &["127.0.0.1:7".to_owned(), "127.0.0.1:8".to_owned()]).unwrap();
+        assert_eq!(Script::new(vec![Ok(1)]).play(&brokers, true).await.unwrap().1, "broker 127.0.0.1:8");
+        assert!(brokers.has_fallback(&brokers.all[0]) && !brokers.has_fallback(&brokers.all[1]));
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@ use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use coffer_proto::trust::Refusal;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
 use std::error::Error as StdError;
 use std::time::{Duration, SystemTime};
@@ -88,7 +89,11 @@ impl Request {
     fn timeout_failure(&self, what: &str) -> Failure {
         let details = format!("{}: {} {what}", self.doing, self.endpoint);
         let advice = "; check s3.endpoint, and that a firewall lets this host reach it";
-        Failure { error: explained(ErrorKind::Timeout, details, advice), code: String::new(), lacks_reason: false }
+        Failure {
+            error: explained(ErrorKind::Timeout, details, advice).with_reason(Reason::TransferStalled),
+            code: String::new(),
+            lacks_reason: false,
+        }
     }
 
     pub(super) fn failed<E>(&self, error: SdkError<E, HttpResponse>) -> Failure

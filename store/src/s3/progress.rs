@@ -90,7 +90,7 @@ pub(crate) fn tracked(chunk: Bytes) -> (SdkBody, Arc<StallTimer>) {
 /// Stall timeout for a request with a body of `bytes`, including the wait for its response.
 pub(crate) fn stall_timeout(bytes: usize, stall: Duration) -> Duration {
     let part = bytes.min(FULL_TIMEOUT_BYTES) as f64 / FULL_TIMEOUT_BYTES as f64;
-    RESPONSE_TIMEOUT.min(stall) + stall.mul_f64(part)
+    coffer_stdx::retry::time_limit(RESPONSE_TIMEOUT.min(stall) + stall.mul_f64(part))
 }
 
 impl Intercept for UploadProgress {

@@ -1,6 +1,6 @@
 //! HTTP connections to S3 and to credential services: TLS, name resolution and proxies.
 
-use super::self_signed::{Pools, is_loopback_name};
+use super::pools::{Pools, is_loopback_name};
 use aws_smithy_http_client::Connector;
 use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::Provider;
@@ -15,8 +15,10 @@ use std::time::Duration;
 
 /// A connection pool that follows `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 pub(crate) fn pool(connect_timeout: Duration) -> SharedHttpConnector {
-    let settings = HttpConnectorSettings::builder().connect_timeout(connect_timeout).build();
-    let sdk = SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()));
+    let sdk = |connect_timeout| {
+        let settings = HttpConnectorSettings::builder().connect_timeout(connect_timeout).build();
+        SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()))
+    };
     SharedHttpConnector::new(Pools::new(sdk, connect_timeout))
 }
 
@@ -59,7 +61,7 @@ impl HttpConnector for CredentialConnector {
     }
 }
 
-/// Uses the system resolver, but always resolves `*.localhost` to loopback (RFC 6761), so that virtual-hosted
+/// Uses the process's resolver, but always resolves `*.localhost` to loopback (RFC 6761), so that virtual-hosted
 /// addressing works with a local server.
 #[derive(Debug, Clone, Copy)]
 struct Resolver;
@@ -69,9 +71,6 @@ impl ResolveDns for Resolver {
         if is_loopback_name(name) {
             return DnsFuture::ready(Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]));
         }
-        DnsFuture::new(async move {
-            let found = tokio::net::lookup_host((name, 0)).await.map_err(ResolveDnsError::new)?;
-            Ok(found.map(|address| address.ip()).collect())
-        })
+        DnsFuture::new(async move { coffer_stdx::net::names::resolve(name).await.map_err(ResolveDnsError::new) })
     }
 }

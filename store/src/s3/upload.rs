@@ -23,6 +23,7 @@ use aws_sdk_s3::primitives::ByteStream as Payload;
 use aws_sdk_s3::types::{ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart, StorageClass};
 use bytes::Bytes;
 use coffer_stdx::retry::Policy;
+use coffer_stdx::retry::carried;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::HashMap;
@@ -219,7 +220,7 @@ impl Upload {
                 collect(&mut under_way, &mut stored).await?;
             }
             match self.reserve_extra_part(part.len(), &mut under_way, &mut stored).await? {
-                Some(permit) => drop(under_way.spawn(self.part(id, number, part, Some(permit)))),
+                Some(permit) => drop(under_way.spawn(carried(self.part(id, number, part, Some(permit))))),
                 None => stored.push(self.part(id, number, part, None).await?),
             }
             if unless_a_part_fails(cut.ended(), &mut under_way, &mut stored).await? {

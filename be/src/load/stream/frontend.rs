@@ -4,7 +4,7 @@
 use crate::cluster::Cluster;
 use crate::limits::FRONTEND_CALL_TIMEOUT;
 use coffer_proto::v1::frontend_client::FrontendClient;
-use coffer_proto::{status, v1};
+use coffer_proto::{links, status, v1};
 use coffer_stdx::error::Reason;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, Result};
@@ -13,16 +13,18 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+/// Outlasts a transfer of the leadership.
+const BEGIN_RETRY: Policy = Policy { attempts: 9, first_ms: 100, max_ms: 1_000 };
 /// The retry policy for a commit: about a minute, enough to outlast a leader election, which takes seconds.
 const COMMIT_RETRY: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
 /// Few retries suffice: if the abort is lost, the leader sees from heartbeats that the load has ended, and aborts it.
 const ABORT_RETRY: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
 
 pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<v1::LoadPlan> {
-    Policy::CALL
-        .run(|| async {
-            let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL_TIMEOUT, client.begin_load(request.clone())).await
+    BEGIN_RETRY
+        .run_within(FRONTEND_CALL_TIMEOUT * 5, || async {
+            let (mut client, address) = client(cluster)?;
+            answer(&address, FRONTEND_CALL_TIMEOUT, client.begin_load(request.clone())).await
         })
         .await
 }
@@ -31,8 +33,8 @@ pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<
 pub async fn finish(cluster: &Cluster, request: &v1::FinishLoadRequest) -> Result<v1::FinishLoadReply> {
     COMMIT_RETRY
         .run(|| async {
-            let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL_TIMEOUT * 2, client.finish_load(request.clone())).await
+            let (mut client, address) = client(cluster)?;
+            answer(&address, FRONTEND_CALL_TIMEOUT * 2, client.finish_load(request.clone())).await
         })
         .await
 }
@@ -42,9 +44,9 @@ pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64>
     let tries = AtomicU32::new(0);
     let ended = COMMIT_RETRY.run(|| async {
         let again = tries.fetch_add(1, Ordering::Relaxed) > 0;
-        let (mut client, peer) = client(cluster)?;
+        let (mut client, address) = client(cluster)?;
         let request = v1::EndLoadRequest { again, ..request.clone() };
-        answer(&peer, FRONTEND_CALL_TIMEOUT * 2, client.end_load(request)).await
+        answer(&address, FRONTEND_CALL_TIMEOUT * 2, client.end_load(request)).await
     });
     ended.await.map(|reply| reply.transaction_id)
 }
@@ -53,8 +55,8 @@ pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
     let request = v1::AbortLoadRequest { transaction_id, reason: reason.to_owned() };
     let aborted = ABORT_RETRY
         .run(|| async {
-            let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL_TIMEOUT, client.abort_load(request.clone())).await
+            let (mut client, address) = client(cluster)?;
+            answer(&address, FRONTEND_CALL_TIMEOUT, client.abort_load(request.clone())).await
         })
         .await;
     if let Err(error) = aborted {
@@ -66,8 +68,8 @@ pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
 pub async fn login(cluster: &Cluster, request: &v1::CheckLoginRequest) -> Result<()> {
     Policy::CALL
         .run(|| async {
-            let (mut client, peer) = client(cluster)?;
-            answer(&peer, FRONTEND_CALL_TIMEOUT, client.check_login(request.clone())).await.map(|_| ())
+            let (mut client, address) = client(cluster)?;
+            answer(&address, FRONTEND_CALL_TIMEOUT, client.check_login(request.clone())).await.map(|_| ())
         })
         .await
 }
@@ -87,13 +89,18 @@ fn client(cluster: &Cluster) -> Result<(FrontendClient<Channel>, String)> {
     let client = FrontendClient::new(cluster.channel(&address)?)
         .max_decoding_message_size(coffer_proto::channel::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(coffer_proto::channel::MAX_MESSAGE_BYTES);
-    Ok((client, format!("frontend {address}")))
+    Ok((client, address))
 }
 
-async fn answer<T>(peer: &str, limit: Duration, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T> {
-    match tokio::time::timeout(limit, call).await {
+async fn answer<T>(
+    address: &str,
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T> {
+    let peer = format!("frontend {address}");
+    match tokio::time::timeout(limit, links::guard(address, links::PATIENCE, call)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(error)) => Err(status::from_status(&error, peer)),
+        Ok(Err(error)) => Err(status::from_status(&error, &peer)),
         Err(_) => Err(Error::timeout(format!("{peer}: no answer within {} s", limit.as_secs()))),
     }
 }
