@@ -97,6 +97,11 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
     };
     metrics.set_backup_health(state.databases.values().filter_map(|db| Some((db.name.as_str(), health.get(&db.id)?))));
     metrics.observe_jobs(&state);
+    metrics.observe_links(&if context.meta.leader() == Leader::Here {
+        context.backends.bad_links(&state)
+    } else {
+        Vec::new()
+    });
     metrics.observe_upkeep(&context.loads.balancer().status(), &state.notifications);
     match metrics.render(&scrape_sample(context, &state)) {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),

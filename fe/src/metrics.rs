@@ -4,6 +4,7 @@ pub use crate::compat::in_metrics::*;
 use coffer_fe_backup::LastJobs;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::Health;
+use coffer_fe_cluster::links::BadLink;
 use coffer_fe_cluster::replica::balance;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::notification::Notifications;
@@ -62,10 +63,11 @@ fn storage_requests() -> prometheus::Result<Registry> {
     registry.register(Box::new(requests)).map(|()| registry)
 }
 
-/// The metrics of balancing and notifications.
+/// The metrics of balancing, notifications and links.
 #[derive(Debug, Clone)]
 struct Upkeep {
     deviation: GaugeVec,
+    links: IntGaugeVec,
     moved: IntGaugeVec,
     events: IntGaugeVec,
 }
@@ -93,10 +95,15 @@ impl Upkeep {
             ),
             &["state"],
         )?;
+        let links = IntGaugeVec::new(
+            opts("link_failing", "On the leader, 1 for each bad link to a running node or to a repository."),
+            &["from", "to"],
+        )?;
+        registry.register(Box::new(links.clone()))?;
         registry.register(Box::new(deviation.clone()))?;
         registry.register(Box::new(moved.clone()))?;
         registry.register(Box::new(events.clone()))?;
-        Ok(Upkeep { deviation, moved, events })
+        Ok(Upkeep { deviation, links, moved, events })
     }
 }
 
@@ -239,7 +246,7 @@ impl Metrics {
     }
 
     pub(crate) fn observe_upkeep(&self, balance: &balance::Status, notifications: &Notifications) {
-        let Upkeep { deviation, moved, events } = &self.upkeep;
+        let Upkeep { deviation, moved, events, .. } = &self.upkeep;
         deviation.with_label_values(&["replicas"]).set(balance.replica_deviation);
         deviation.with_label_values(&["bytes"]).set(balance.byte_deviation);
         moved.with_label_values(&["replicas"]).set(balance.moved_replicas.cast_signed());
@@ -248,6 +255,19 @@ impl Metrics {
         events.with_label_values(&["pending"]).set(hooks().map(|hook| hook.outbox.len() as i64).sum());
         events.with_label_values(&["delivered"]).set(hooks().map(|hook| hook.delivered.cast_signed()).sum());
         events.with_label_values(&["dropped"]).set(hooks().map(|hook| hook.dropped.cast_signed()).sum());
+    }
+
+    pub(crate) fn observe_links(&self, links: &[BadLink]) {
+        /// A partition of a large cluster has many thousands of bad links.
+        const MAX_SERIES: usize = 200;
+        self.upkeep.links.reset();
+        for link in links.iter().filter(|link| link.reached_by.is_some() || link.to.0 == "repository").take(MAX_SERIES)
+        {
+            self.upkeep
+                .links
+                .with_label_values(&[&link.from, &link.to].map(|(role, name)| format!("{role} {name}")))
+                .set(1);
+        }
     }
 
     /// Renders the metrics in the Prometheus text format.

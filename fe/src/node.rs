@@ -13,6 +13,7 @@ use crate::metrics::Metrics;
 use crate::mysql::Server;
 use crate::{forward, http, load};
 use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::handover::Handover;
 use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_cluster::{backends, key_management};
 use coffer_fe_meta::error::{Context as _, Error, Result};
@@ -20,7 +21,7 @@ use coffer_fe_meta::limits;
 use coffer_fe_query::Engine;
 use coffer_fe_raft::{Meta, Opening};
 use coffer_proto::secret::{self, Trust};
-use coffer_proto::{channel, tls};
+use coffer_proto::{channel, links, tls};
 use coffer_stdx::net::Listener;
 use coffer_stdx::notify;
 use coffer_stdx::shutdown::Shutdown;
@@ -150,6 +151,8 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
         coffer_fe_backup::start_all(meta.clone(), backends.clone(), Arc::clone(&config), query, shutdown.clone());
     shutdown.spawn(coffer_fe_raft::membership::supervise(meta.clone(), shutdown.clone()));
     shutdown.spawn(coffer_fe_raft::upgrade::supervise(meta.clone(), shutdown.clone()));
+    coffer_fe_raft::fetch::start(meta.clone(), shutdown);
+    Handover::new(&meta, &backends).start(shutdown);
     let (processes, started_ms, dynamics) = (Processes::default(), now_ms(), crate::exec::dynamic::Dynamics::default());
     let context =
         Context { meta, backends, loads, engine, jobs, login, audit, config, dynamics, processes, started_ms };
@@ -173,10 +176,16 @@ async fn services(
     shutdown.spawn(server.run(mysql));
     shutdown.spawn(notify_ready(meta.clone(), shutdown.clone()));
     let grpc_stop = shutdown.token();
+    let (catalog, own) = (meta.clone(), context.config.grpc_address());
+    let all_peers = move || catalog.view(|state| coffer_fe_cluster::links::addresses(state, &own));
     let internal = channel::server()
         .layer(secret::guard())
         .add_service(coffer_fe_raft::service::service(context.meta.clone()))
+        .add_service(coffer_fe_raft::fetch::service(meta.clone()))
         .add_service(forward::service(context.clone()))
+        .add_service(links::service(shutdown, all_peers))
+        .add_service(coffer_fe_cluster::links::Relay::new(meta))
+        .add_service(Handover::new(meta, &context.backends).service())
         .add_service(context.backends.queries().service(context.meta.clone()))
         .add_service(coffer_fe_backup::history::service(context.backup()))
         .add_service(load::service::service(context.loads.clone()))

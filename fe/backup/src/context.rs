@@ -57,6 +57,16 @@ impl Context {
         backends
     }
 
+    /// The live backends that reach these repositories, or all live ones if none does.
+    pub(crate) async fn backends_for(&self, repositories: &[RepositoryId]) -> Vec<BackendId> {
+        let live = self.live_backends().await;
+        let cut_off: Vec<_> =
+            self.meta.view(|state| repositories.iter().map(|id| self.backends.cut_off(state, *id)).collect());
+        let (able, unable): (Vec<_>, _) =
+            live.into_iter().partition(|backend| cut_off.iter().all(|all| !all.contains_key(backend)));
+        if able.is_empty() { unable } else { able }
+    }
+
     /// Waits until `look` finds something in the metadata.
     pub(crate) async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
         let mut applied = self.meta.applied();

@@ -5,8 +5,10 @@
 pub mod backends;
 mod compat;
 pub mod config;
+pub mod handover;
 pub mod key_management;
 pub mod keyring;
+pub mod links;
 pub mod protection;
 pub mod rate_hours;
 pub mod replica;

@@ -62,7 +62,8 @@ async fn open(opening: Opening) -> Result<Meta> {
     shared.set_log_counters(Arc::clone(&counters));
     let node_id = home.identity.node_id;
     let peers = Peers::new(home.identity.cluster_id.clone(), node_id);
-    let network = Network { peers: peers.clone() };
+    let timer = ElectionTimer::new();
+    let network = Network { peers: peers.clone(), succession: timer.succession.clone() };
     let raft = Raft::new(node_id, Arc::new(settings()?), network, log, machine)
         .await
         .map_err(|error| Error::corrupt(format!("open the metadata in {}: {error}", dir.display())))?;
@@ -71,12 +72,11 @@ async fn open(opening: Opening) -> Result<Meta> {
     if home.is_new()? {
         tokio::spawn(clear_new_marker_when_applied(raft.clone(), Arc::clone(&home)));
     }
-    let timer = ElectionTimer::new();
     let ask = GrpcPreVoteClient { peers: peers.clone(), address: opening.address.clone() };
     tokio::spawn(Candidate { raft: raft.clone(), timer: timer.clone(), ask }.run());
     let core = Core { raft, shared, leadership, peers, node_id, meta_dir: home, timer };
     let alone = start(&core, &opening.address).await.map_err(|error| core.shared.stop_cause(error))?;
-    tokio::spawn(leadership::follow(core.raft.clone(), sender));
+    tokio::spawn(leadership::follow(core.raft.clone(), core.timer.succession.clone(), sender));
     let meta = Meta::from_core(core.clone(), opening.clone());
     if alone {
         let mut leading = meta.leadership();

@@ -124,9 +124,10 @@ impl<A: PreVoteClient> Candidate<A> {
             }
             let silent = self.timer.leader_silence();
             let now = node_role(&metrics.borrow());
+            self.timer.succession.observe_leader(metrics.borrow().current_leader);
             let stand = match now.next(silent, wait) {
                 ElectionAction::StartElection => true,
-                ElectionAction::PreVote if Instant::now() >= not_before => {
+                ElectionAction::PreVote if Instant::now() >= not_before && self.timer.succession.may_stand(now.id) => {
                     wait = random_between(limits::ELECTION_WAIT);
                     self.pre_vote(&now, &mut complained).await
                 }

@@ -2,6 +2,7 @@
 //! task.
 
 use crate::pre_vote::{ElectionState, PreVoteRefusal};
+use crate::succession::Succession;
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
 use openraft::Raft;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 #[derive(Clone)]
 pub(super) struct ElectionTimer {
     election: Arc<Mutex<ElectionState>>,
+    pub(super) succession: Succession,
 }
 
 pub(super) fn last_log_id(raft: &Raft<TypeConfig>) -> Option<LogId> {
@@ -19,7 +21,10 @@ pub(super) fn last_log_id(raft: &Raft<TypeConfig>) -> Option<LogId> {
 
 impl ElectionTimer {
     pub(super) fn new() -> ElectionTimer {
-        ElectionTimer { election: Arc::new(Mutex::new(ElectionState::new(Instant::now()))) }
+        ElectionTimer {
+            election: Arc::new(Mutex::new(ElectionState::new(Instant::now()))),
+            succession: Succession::default(),
+        }
     }
 
     fn election(&self) -> MutexGuard<'_, ElectionState> {

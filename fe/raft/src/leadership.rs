@@ -4,6 +4,7 @@
 //! have responded recently. A partitioned leader therefore stops driving backends and jobs on its own, and a paused
 //! process does so when it resumes.
 
+use crate::succession::{Stage, Succession};
 use crate::types::{NodeId, TypeConfig};
 use coffer_fe_meta::limits;
 use openraft::{BasicNode, Raft, RaftMetrics, ServerState, Vote};
@@ -63,12 +64,12 @@ impl RaftStatus {
 }
 
 /// Publishes leadership changes until all receivers are dropped or Raft stops.
-pub(super) async fn follow(raft: Raft<TypeConfig>, leadership: watch::Sender<Leadership>) {
+pub(super) async fn follow(raft: Raft<TypeConfig>, succession: Succession, leadership: watch::Sender<Leadership>) {
     let mut metrics = raft.metrics();
     let mut seen = RaftStatus::of(&metrics.borrow_and_update());
     loop {
         let known = *leadership.borrow();
-        let wanted = Leadership { term: seen.term, leading: seen.leads() };
+        let wanted = Leadership { term: seen.term, leading: seen.leads() && !succession.has_reached(Stage::Resigned) };
         let now = if wanted.leading && known != wanted {
             Leadership { leading: caught_up(&raft).await && seen.leads(), ..wanted }
         } else {

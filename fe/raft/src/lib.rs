@@ -17,10 +17,13 @@ mod directory;
 pub mod duty;
 mod election;
 mod election_timer;
+pub mod fetch;
 mod handle;
+pub mod handover;
 mod image;
 mod leadership;
 mod log;
+mod mailbox;
 pub mod membership;
 mod network;
 pub mod offline;
@@ -40,6 +43,7 @@ mod statistics;
 mod storage;
 #[cfg(test)]
 mod storage_tests;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -5,6 +5,7 @@
 //! accompanied by heartbeats, and the retry waits for its reply instead of resending it.
 
 use crate::peers::{Peers, RaftMessage};
+use crate::succession::{Stage, Succession};
 use crate::types::{Entry, LogId, NodeId, TypeConfig};
 use bytes::Bytes;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -52,13 +53,19 @@ pub(super) struct SnapshotChunkMeta {
 
 pub(super) struct Network {
     pub(super) peers: Peers,
+    pub(super) succession: Succession,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Connection;
 
     async fn new_client(&mut self, target: NodeId, node: &BasicNode) -> Connection {
-        let way = Endpoint { peers: self.peers.clone(), target, address: node.addr.clone() };
+        let way = Endpoint {
+            peers: self.peers.clone(),
+            succession: self.succession.clone(),
+            target,
+            address: node.addr.clone(),
+        };
         Connection { endpoint: way, large: None }
     }
 }
@@ -87,6 +94,7 @@ type Failed<E = openraft::error::Infallible> = RPCError<NodeId, BasicNode, RaftE
 
 #[derive(Clone)]
 struct Endpoint {
+    succession: Succession,
     peers: Peers,
     target: NodeId,
     address: String,
@@ -100,6 +108,9 @@ impl Endpoint {
         body: Bytes,
         limit: Duration,
     ) -> Result<R> {
+        if self.succession.has_reached(Stage::Silent) {
+            return Err(Error::unavailable("this frontend is handing over the leadership"));
+        }
         let meta = serde_json::to_vec(meta).map_err(|error| Error::bug(format!("encode a message: {error}")))?;
         let reply = self.peers.raft(self.target, &self.address, RaftMessage { call, meta, body }, limit).await?;
         serde_json::from_slice(&reply)

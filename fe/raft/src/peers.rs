@@ -3,10 +3,12 @@
 //! Every message names the cluster, its sender and its receiver. A frontend that is told it was dropped records that,
 //! and its process then stops with that reason ([`Peers::expelled`]). Nothing here is persisted.
 
+use crate::mailbox::Mailbox;
 use crate::types::NodeId;
 use bytes::Bytes;
 use coffer_fe_meta::error::{Error, ErrorKind, Reason, Result};
 use coffer_proto::channel::{Channels, MAX_MESSAGE_BYTES, MESSAGE_BYTES, connect};
+use coffer_proto::links;
 use coffer_proto::status::from_status;
 use coffer_proto::v1::peer_client::PeerClient;
 use coffer_proto::v1::{self, RaftCall};
@@ -43,6 +45,7 @@ struct Inner {
     cluster_id: String,
     node_id: NodeId,
     channels: Channels,
+    mailboxes: Mutex<HashMap<NodeId, Arc<Mailbox>>>,
     /// The addresses whose recent calls got no reply.
     silent: Mutex<HashMap<String, Silence>>,
     reached: Mutex<HashMap<(NodeId, String), Instant>>,
@@ -94,6 +97,7 @@ impl Peers {
             node_id,
             channels: Channels::new(connect, MAX_CHANNELS),
             silent: Mutex::default(),
+            mailboxes: Mutex::default(),
             reached: Mutex::default(),
             expelled: watch::Sender::new(None),
             last_refusal_log: Mutex::default(),
@@ -129,6 +133,7 @@ impl Peers {
         if now.saturating_duration_since(known.reconnected) >= RECONNECT_INTERVAL {
             known.reconnected = now;
             self.inner.channels.renew(address);
+            links::suspect(address);
         }
     }
 
@@ -145,6 +150,15 @@ impl Peers {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
+    pub(super) fn mailbox(&self, id: NodeId) -> Arc<Mailbox> {
+        Arc::clone(locked(&self.inner.mailboxes).entry(id).or_default())
+    }
+
+    /// Whether a frontend fetches its Raft messages from this one, because it cannot be called.
+    pub fn is_fetching(&self, id: NodeId) -> bool {
+        locked(&self.inner.mailboxes).get(&id).is_some_and(|mailbox| mailbox.is_in_use())
+    }
+
     pub(super) async fn raft(&self, to: NodeId, address: &str, message: RaftMessage, limit: Duration) -> Result<Bytes> {
         let RaftMessage { call, meta, body } = message;
         let head = v1::RaftHead {
@@ -153,6 +167,9 @@ impl Peers {
             meta: meta.into(),
             body_bytes: body.len() as u64,
         };
+        if self.is_fetching(to) && links::fault(address).is_some() {
+            return self.mailbox(to).send(chunks(head, body), limit).await;
+        }
         let mut client = self.client(address)?;
         let sent = client.raft(tokio_stream::iter(chunks(head, body)));
         self.await_reply(address, limit, sent).await.map(|reply| reply.body)

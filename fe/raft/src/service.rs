@@ -33,7 +33,7 @@ pub fn service(meta: Meta) -> PeerServer<Service> {
 }
 
 pub struct Service {
-    meta: Meta,
+    pub(super) meta: Meta,
 }
 
 /// Refuses a message from another cluster, from a dropped frontend, or addressed to another frontend.
@@ -66,7 +66,7 @@ impl Service {
         self.meta.core().ok_or_else(|| Error::bug("this frontend has no log"))
     }
 
-    async fn receive(&self, mut chunks: Streaming<v1::RaftChunk>) -> Result<Vec<u8>> {
+    pub(super) async fn receive(&self, mut chunks: Streaming<v1::RaftChunk>) -> Result<Vec<u8>> {
         let broken = |status: Status| from_status(&status, "another frontend");
         let first = chunks.message().await.map_err(broken)?.ok_or_else(|| Error::invalid("an empty message"))?;
         let head = first.head.ok_or_else(|| Error::invalid("a message without a head"))?;

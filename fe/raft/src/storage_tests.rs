@@ -88,7 +88,7 @@ async fn killed(dir: &TempDir, log: &LogStore) -> TempDir {
 
 async fn start(log: LogStore, machine: Machine) -> Raft<TypeConfig> {
     let config = openraft::Config { enable_elect: false, ..openraft::Config::default() };
-    let network = Network { peers: Peers::new("c".to_owned(), 1) };
+    let network = Network { succession: Default::default(), peers: Peers::new("c".to_owned(), 1) };
     Raft::new(1, Arc::new(config.validate().unwrap()), network, log, machine).await.unwrap()
 }
 

@@ -1,6 +1,6 @@
 //! ALTER SYSTEM: changes to the cluster's nodes.
 
-use crate::ast::{AlterSystem, ClusterStatement, Statement};
+use crate::ast::{AlterSystem, AnyStatement, ClusterStatement, Statement};
 use crate::cursor::Cursor;
 use crate::{known, names};
 use coffer_fe_meta::error::{Error, Result};
@@ -103,4 +103,11 @@ fn check_address(address: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!("Invalid host port: {address}, expected \"host:port\" with a port from 1 to 65535")))
+}
+
+pub(super) fn transfer_leader(cursor: &mut Cursor<'_>) -> Result<AnyStatement> {
+    cursor.need("LEADER")?;
+    Ok(AnyStatement::TransferLeader {
+        to: cursor.eat("TO").then(|| cursor.string("a frontend as \"host:port\"")).transpose()?,
+    })
 }

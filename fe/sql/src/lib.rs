@@ -78,6 +78,8 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
             show::recovery_points(cursor)
         } else if let Some(statement) = losses::parse(cursor)? {
             Ok(statement)
+        } else if cursor.eat_all(&["ALTER", "SYSTEM", "TRANSFER"]) {
+            cluster::transfer_leader(cursor)
         } else if job::starts(cursor) {
             job::parse(cursor).map(AnyStatement::PauseJobs)
         } else if cursor.is("SET") {

@@ -69,6 +69,9 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::DismissMisdated { repository, label, .. } => {
                 recovery_points::dismiss_misdated(context, &repository, label.as_deref()).await
             }
+            AnyStatement::TransferLeader { to, .. } => {
+                cluster::frontends::transfer_leader(context, to.as_deref()).await
+            }
             _ => Err(Error::bug("a statement has no executor")),
         }
     })
@@ -201,6 +204,7 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
             let trimmed = path.trim().trim_matches('/');
             match trimmed.split_once('/').unwrap_or((trimmed, "")) {
                 ("protection", database) => backup::coverage::show(context, session, database).await,
+                ("links", "") => Ok(Answer::Rows(Box::pin(show::links::show(context)).await)),
                 ("recovery", "") => cluster::recovery::show(context).await,
                 ("repositories", rest) => Box::pin(show::storage::show(context, session, rest)).await,
                 ("history", rest) => Box::pin(show::statements::show(context, session, rest)).await.map(Answer::Rows),

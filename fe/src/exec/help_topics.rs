@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 143] = files![
+pub(super) static FILES: [&str; 144] = files![
     "admin-clean-trash",
     "admin-compact-table",
     "admin-set-backend-config",
@@ -29,6 +29,7 @@ pub(super) static FILES: [&str; 143] = files![
     "alter-system-drop-broker",
     "alter-system-drop-follower",
     "alter-system-modify-broker",
+    "alter-system-transfer-leader",
     "alter-table",
     "alter-user",
     "backup",

@@ -272,7 +272,7 @@ pub fn check(context: &Context, session: &Session, statement: &Statement) -> Res
     context.meta.view(|state| decide(state, &session.who(), session.database.as_deref(), statement))
 }
 
-/// Like [`check`], for every statement. Those that [`Statement`] lacks need ADMIN.
+/// Like [`check`], for every statement. Most of those that [`Statement`] lacks need ADMIN.
 pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnyStatement) -> Result<()> {
     if let AnyStatement::SwapPartition(recover) = statement
         && let Some(table) = &recover.table
@@ -285,6 +285,9 @@ pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnySta
         ]);
         let (who, current) = (session.who(), session.database.as_deref());
         return context.meta.view(|state| meets(state, &state.rights(&who)?, &who, current, &need));
+    }
+    if let AnyStatement::TransferLeader { .. } = statement {
+        return context.meta.view(|state| global(&state.rights(&session.who())?, &[Node]));
     }
     statement.as_base().map_or_else(|| need_admin(context, session), |base| check(context, session, base))
 }

@@ -51,7 +51,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
     })
 }
 
-/// Like [`run`], for every statement. Those that [`Statement`] lacks run on the leader.
+/// Like [`run`], for every statement. Most of those that [`Statement`] lacks run on the leader.
 pub(crate) fn run_any<'a>(
     context: &'a Context,
     session: &'a mut Session,
@@ -61,6 +61,11 @@ pub(crate) fn run_any<'a>(
     Box::pin(async move {
         match statement {
             AnyStatement::Base(statement) => run(context, session, text, statement).await,
+            // A forwarded statement would be repeated on the new leader.
+            AnyStatement::TransferLeader { .. } => {
+                context.meta.barrier().await?;
+                exec::execute_any(context, session, statement).await
+            }
             statement => at_leader(context, session, text, statement).await,
         }
     })
@@ -191,10 +196,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
             Leader::At(id, address) => {
                 remote::run(context, session, text, &request, wait, remote::Target { id, address: &address }).await
             }
-            Leader::Here => match if repeatable { statement.clone() } else { statement.take() } {
-                Some(statement) => here::run(context, session, &request, wait, statement).await,
-                None => Attempt::Lost(Error::not_leader("this frontend stopped leading")),
-            },
+            Leader::Here => here::run(context, session, &request, wait, &mut statement).await,
         };
         let error = match tried {
             Attempt::Answered(answer) => {

@@ -8,7 +8,7 @@ use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_raft::{Leader, NodeId, Peers};
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
-use coffer_proto::status::{from_status, from_wire, is_refused};
+use coffer_proto::status::{from_status, from_wire, is_unsent};
 use coffer_proto::v1;
 use coffer_proto::v1::forward_reply::Kind;
 use coffer_proto::v1::leader_client::LeaderClient;
@@ -35,13 +35,16 @@ pub(super) async fn run(
         Ok(way) => way,
         Err(error) => return Attempt::NotBegun(error),
     };
+    if peers.silent(address) >= limits::LEADER_SILENT {
+        return Attempt::NotBegun(Error::not_leader(format!("frontend {address} does not answer")));
+    }
     let message = message(peers, session, text, request, wait, id);
     let peer = format!("frontend {address}");
     let answer = async {
         match client.forward(message).await {
             Ok(replies) => read(replies.into_inner(), &peer, &mut session.database).await,
             // The connection failed, so nothing was sent.
-            Err(status) if is_refused(&status) => Attempt::NotBegun(from_status(&status, &peer)),
+            Err(status) if is_unsent(&status) => Attempt::NotBegun(from_status(&status, &peer)),
             Err(status) => failed(from_status(&status, &peer)),
         }
     };

@@ -47,7 +47,7 @@ impl Service {
             0 => limits::LEADER_WAIT,
             ms => Duration::from_millis(ms).min(limits::LEADER_WAIT),
         };
-        let tried = here::run(&self.context, &mut session, &request.request_id, wait, statement).await;
+        let tried = here::run(&self.context, &mut session, &request.request_id, wait, &mut Some(statement)).await;
         (tried, had_database && session.database.is_none())
     }
 }
@@ -148,7 +148,7 @@ impl leader_server::Leader for Service {
         }
         let mut alive = self.context.backends.addresses();
         alive.retain(|backend| self.context.backends.alive(BackendId(backend.backend_id)));
-        Ok(Response::new(v1::BackendsReply { alive }))
+        Ok(super::hints::reply(alive, &self.context.backends.poor_coordinators()))
     }
 }
 

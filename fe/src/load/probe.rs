@@ -2,8 +2,9 @@
 
 use super::Loads;
 use coffer_proto::ids::BackendId;
+use coffer_proto::links;
 use coffer_proto::v1::BackendAddress;
-use coffer_stdx::net::Socket;
+use coffer_stdx::net::{Socket, names};
 use coffer_stdx::{Error, Result};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,29 +25,53 @@ pub(crate) enum Port {
 impl Loads {
     /// Picks a backend round-robin whose `port` accepts connections now. Fails with Unavailable if none responds.
     pub(crate) async fn reachable_backend(&self, port: Port) -> Result<BackendAddress> {
-        let mut addresses = self.shared.backends.addresses();
+        let backends = self.coordinators(&[])?;
+        // The client has links of its own, so a follower that is cut off from the backends takes the leader's word.
+        let is_cut_off = |backend: &BackendAddress| {
+            links::fault(&backend.grpc).is_some_and(|fault| fault.cause != links::Cause::Refused)
+        };
+        match backends.first() {
+            Some(first) if port == Port::Http && backends.iter().all(is_cut_off) => Ok(first.clone()),
+            _ => first_reachable(backends, port).await,
+        }
+    }
+
+    /// The live backends, in the order in which a load should try them. Those with bad links, and the `tried` ones, are last.
+    pub(crate) fn coordinators(&self, tried: &[u64]) -> Result<Vec<BackendAddress>> {
+        let (mut addresses, poor) = (self.shared.backends.addresses(), self.shared.backends.poor_coordinators());
         addresses.retain(|address| self.shared.backends.alive(BackendId(address.backend_id)));
         if addresses.is_empty() {
             return Err(Error::unavailable("no backend is alive; see SHOW BACKENDS"));
         }
-        let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed) % addresses.len();
-        addresses.rotate_left(turn);
-        first_reachable(addresses, port).await
+        let rank = |backend: &BackendAddress| {
+            (tried.contains(&backend.backend_id), poor.contains(&BackendId(backend.backend_id)))
+        };
+        addresses.sort_by_key(rank);
+        let turn = self.shared.turn.fetch_add(1, Ordering::Relaxed);
+        for equals in addresses.chunk_by_mut(|one, other| rank(one) == rank(other)) {
+            equals.rotate_left(turn % equals.len());
+        }
+        Ok(addresses)
     }
 }
 
-pub(super) async fn first_reachable(backends: Vec<BackendAddress>, port: Port) -> Result<BackendAddress> {
+pub(crate) async fn first_reachable(backends: Vec<BackendAddress>, port: Port) -> Result<BackendAddress> {
     let mut refused = Vec::new();
     for backend in backends {
         let address = match port {
             Port::Http => &backend.http,
             Port::Grpc => &backend.grpc,
         };
+        if let Err(error) = names::resolve(names::host_of(address)).await {
+            refused.push(error.to_string());
+            continue;
+        }
         match timeout(PROBE_TIMEOUT, probe(address, port)).await {
             Ok(Ok(())) => return Ok(backend),
             Ok(Err(error)) => refused.push(format!("{address}: {error}")),
             Err(_) => refused.push(format!("{address}: no answer in {} ms", PROBE_TIMEOUT.as_millis())),
         }
+        links::suspect(&backend.grpc);
     }
     Err(Error::unavailable(format!("no backend takes connections ({}); see SHOW BACKENDS", refused.join("; "))))
 }

@@ -149,7 +149,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
         for (fence, body) in blocks(&text) {
             let outcome = match fence.as_str() {
                 "sh" => shell(&cluster, &body).await,
-                // `sql parse` examples need storage that this cluster lacks; parser and S3 tests cover them.
+                // `sql parse` examples need storage or nodes that this cluster lacks; other tests cover them.
                 "sql parse" => continue,
                 _ => {
                     let mut outcome = Ok(());
@@ -418,6 +418,8 @@ async fn documented_metrics_match_the_exported_ones() -> Outcome {
         }
         found.extend(exported(&page));
     }
+    // A healthy cluster has no series of this one. `frontends::partitions` tests it.
+    assert!(listed.remove("coffer_fe_link_failing").is_some());
     let table = |metrics: &BTreeMap<String, (String, String)>| {
         let rows = metrics.iter().map(|(name, (kind, help))| format!("| `{name}` | {kind} | {help} |"));
         rows.collect::<Vec<_>>().join("\n")

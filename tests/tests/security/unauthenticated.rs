@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 23] = [
+const SERVED_BY: [(&str, &[&str]); 26] = [
     ("Agent", &["be-1"]),
     ("Batches", &["broker-1"]),
     ("Broker", &["broker-1"]),
@@ -24,14 +24,17 @@ const SERVED_BY: [(&str, &[&str]); 23] = [
     ("Copies", &["be-1"]),
     ("Files", &["be-1"]),
     ("Frontend", &["fe-1"]),
+    ("Handover", &["fe-1"]),
     ("History", &["fe-1"]),
     ("Leader", &["fe-1"]),
+    ("Links", &["fe-1", "be-1", "broker-1"]),
     ("Objects", &["broker-1"]),
     ("OpenLoads", &["fe-1"]),
     ("Options", &["be-1", "broker-1"]),
     ("Origins", &["be-1"]),
     ("Peer", &["fe-1"]),
     ("Queries", &["fe-1"]),
+    ("RaftMailbox", &["fe-1"]),
     ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
     ("RowCounts", &["be-1"]),

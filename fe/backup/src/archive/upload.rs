@@ -35,6 +35,8 @@ impl Wanted {
 /// Adds the tablets to the record. `Conflict` if no replica has some version any more.
 pub(super) async fn upload(context: &Context, state: &State, repository: &Repository, batch: &mut Batch) -> Result<()> {
     let (mut wanted, mut failed) = (wanted(context, state, batch), BTreeMap::new());
+    let cut_off = context.backends.cut_off(state, repository.id);
+    wanted.iter_mut().for_each(|tablet| tablet.replicas.sort_by_key(|backend| !cut_off.contains_key(backend)));
     while !wanted.is_empty() {
         let mut by_backend: BTreeMap<BackendId, Vec<Wanted>> = BTreeMap::new();
         for mut tablet in wanted.drain(..) {

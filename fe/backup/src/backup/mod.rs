@@ -227,7 +227,11 @@ fn assign_uploads(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(Backe
     for (tablet, _) in tablets_to_upload(job, memory) {
         let busy = |backend: &BackendId| holders.get(backend).map_or(0, |(bytes, _)| *bytes);
         let links = memory.links.of(tablet.id).iter();
-        let Some(best) = links.min_by_key(|backend| (!facts.up(**backend), busy(backend))) else { continue };
+        let Some(best) =
+            links.min_by_key(|backend| (!facts.up(**backend), memory.stalled.is_cut_off(**backend), busy(backend)))
+        else {
+            continue;
+        };
         let (bytes, tablets) = holders.entry(*best).or_default();
         // Add 1, because an empty tablet still costs some work.
         *bytes += 1 + memory.links.bytes(tablet.id);
@@ -285,11 +289,12 @@ fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> 
     let task = memory.tasks.get(&Key::Upload(number));
     match facts.health(part.backend) {
         Health::Gone => true,
+        _ if memory.stalled.stays_cut_off(part.backend, facts.now_ms) => true,
         // Moving would re-send what the backend already uploaded, so allow time for a restart.
         Health::Down { for_ms, .. } if task.is_some_and(|task| task.stored > 0) => *for_ms >= GIVE_UP_AFTER_MS,
         Health::Down { for_ms, .. } => *for_ms >= memory.timeouts.move_after_ms,
         Health::Up => {
-            let is_stalled = !facts.repository_away && memory.stalled.avoids(part.backend, facts.now_ms);
+            let is_stalled = !facts.repository_away && memory.stalled.loses_work(part.backend, facts.now_ms);
             let is_bad = |tablet: &TabletId| memory.bad.contains_key(&(*tablet, part.backend));
             is_stalled && task.is_none_or(|task| !task.running)
                 || !memory.bad.is_empty() && part.tablets.iter().any(is_bad)

@@ -92,7 +92,7 @@ impl BackendMover<'_> {
         context.shared.lease_attempts.record(self.route.job);
         self.progress.send_modify(|progress| progress.total_bytes = progress.total_bytes.max(progress.bytes + bytes));
         failpoint::wait(&context.config.job_hold_dir, failpoint::BEFORE, || Some("COPYING")).await;
-        let mut workers = context.live_backends().await.repeat(CALLS_PER_BACKEND);
+        let mut workers = context.backends_for(&[self.route.source, self.route.target]).await.repeat(CALLS_PER_BACKEND);
         let first = self.turn as usize % workers.len().max(1);
         workers.rotate_left(first);
         let queue =

@@ -152,6 +152,13 @@ impl Placement {
         })
     }
 
+    /// Whether each tablet of the task is also restored by another task that passes `counts`.
+    pub(crate) fn is_covered(&self, task: u32, counts: impl Fn(u32) -> bool) -> bool {
+        let overlaps = &self.overlaps[task as usize - 1];
+        !overlaps.is_empty()
+            && overlaps.iter().all(|holders| holders.iter().any(|other| *other != task && counts(*other)))
+    }
+
     /// The backend to copy `tablet` from: the backend of the first other task that restores it and passes `serves`.
     pub(crate) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
         let others = self.holders.get(&tablet)?.iter().filter(|other| **other != task);

@@ -162,6 +162,10 @@ impl ProgressBoard {
         jobs.get(&job).and_then(|board| board.shown.tasks.get(&key)).map_or(0, |task| task.progress.files_done)
     }
 
+    pub(crate) fn bytes_done(&self, job: JobId, key: Key) -> u64 {
+        self.jobs().get(&job).and_then(|board| board.shown.tasks.get(&key)).map_or(0, |task| task.progress.bytes_done)
+    }
+
     /// Discards a job's transfer rate.
     pub(crate) fn end_transfer(&self, job: JobId) {
         self.jobs().entry(job).or_default().transfer = None;

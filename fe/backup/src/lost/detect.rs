@@ -70,7 +70,9 @@ fn changes(context: &Context, databases: &[DbId]) -> BTreeMap<DbId, Missing> {
             |id: &BackendId| matches!(context.backends.presence(*id), Presence::Down { since } if since >= least);
         state.backends.keys().copied().filter(is_down).collect()
     };
-    let (down, given_up) = (down_for(Duration::ZERO), down_for(if delay.is_zero() { Duration::MAX } else { delay }));
+    let (down, mut given_up): (_, BTreeSet<_>) =
+        (down_for(Duration::ZERO), down_for(if delay.is_zero() { Duration::MAX } else { delay }));
+    given_up.retain(|id| context.backends.running_behind_bad_link(&state.backends[id]).is_none());
     let find = |db: &DbId| {
         let database = state.databases.get(db).filter(|database| !state.is_transient(database));
         let lost = database.map(|database| {

@@ -106,6 +106,11 @@ fn awaited(context: &Context, state: &State, db: DbId) -> Vec<Step> {
 
 /// What to do about tablets whose replicas are all on these unusable backends.
 fn advice(context: &Context, state: &State, backends: &BTreeSet<BackendId>) -> String {
+    if let Some(advice) =
+        backends.iter().find_map(|id| context.backends.running_behind_bad_link(state.backends.get(id)?))
+    {
+        return advice;
+    }
     let is_running = |id: &&BackendId| context.backends.status(**id).is_some_and(|status| status.alive);
     let cause = match backends.iter().find(is_running).and_then(|id| state.backends.get(id)) {
         Some(backend) => format!(

@@ -4,11 +4,11 @@
 //! loaded live backends that do not hold them. If there is none, or the downloads have ended, the replica is abandoned
 //! after [`GIVE_UP_AFTER_MS`]. If it is a tablet's last replica, the job fails with an error that names the tablet.
 //!
-//! A live backend that cannot reach the repository while others can (`stalled_backend`) is replaced in the same way. A
+//! A backend that is stalled or cut off while others can transfer (`stalled_backend`) is replaced in the same way. A
 //! replica that cannot move is abandoned and repaired from the others after the restore; for a last replica, the job
 //! waits.
 
-use crate::job::action::Action;
+use crate::job::action::{Action, Key};
 use crate::job::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
 use crate::job::common;
 use crate::job::placement::Placement;
@@ -53,12 +53,22 @@ pub(crate) fn replace(
             }
         }
     }
-    let downloads = matches!(job.state, RestoreState::Downloading { .. }) && !facts.repository_away;
-    let is_stalled =
-        |backend: BackendId| downloads && facts.up(backend) && memory.stalled.avoids(backend, facts.now_ms);
-    let cut_off = placement.by_backend.keys().filter(|backend| is_stalled(**backend));
     // In a general outage some backends stall first, so do not move replicas to, or rely on, any that failed recently.
     let reaches = |backend: BackendId| facts.up(backend) && !memory.stalled.is_suspect(backend, facts.now_ms);
+    let can_copy = |task: u32| {
+        memory.failures(Key::Download(task)) == 0
+            && placement.is_covered(task, |other| reaches(placement.backend(other)))
+    };
+    let is_stuck = |backend: BackendId| {
+        let RestoreState::Downloading { done } = &job.state else { return false };
+        let mut parts = (1..).zip(&placement.parts).filter(|(_, part)| part.backend == backend && !part.void);
+        !facts.repository_away && parts.any(|(number, _)| done.binary_search(&number).is_err() && !can_copy(number))
+    };
+    let is_stalled = |backend: BackendId| match facts.up(backend) {
+        true => memory.stalled.loses_work(backend, facts.now_ms) && is_stuck(backend),
+        false => memory.stalled.stays_cut_off(backend, facts.now_ms),
+    };
+    let cut_off = placement.by_backend.keys().filter(|backend| is_stalled(**backend));
     cut_off.copied().find_map(|backend| match take_over(job, placement, facts, backend, true, reaches) {
         Takeover::MoveTo(to) => Some(move_replicas(backend, to)),
         Takeover::Wait | Takeover::Impossible(_) => None,

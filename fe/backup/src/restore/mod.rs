@@ -129,7 +129,7 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
     let serves = |task: u32| done.binary_search(&task).is_ok() && facts.up(placement.backend(task));
     let bringing = |task: u32| {
         let fails_alone = memory.failures(Key::Download(task)) >= READER_FAILURES && !facts.repository_away;
-        facts.up(placement.backend(task)) && !fails_alone
+        facts.up(placement.backend(task)) && !fails_alone && !memory.stalled.is_cut_off(placement.backend(task))
     };
     let mut actions = Vec::new();
     let mut running = memory.running_by_backend();
@@ -148,6 +148,14 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
         }
         open = true;
         if !facts.up(part.backend) {
+            continue;
+        }
+        // A backend that cannot reach the repository copies from the other replicas, once they have the files.
+        if memory.stalled.is_cut_off(part.backend)
+            && !placement.is_covered(number, serves)
+            && placement.is_covered(number, |other| serves(other) || bringing(other))
+        {
+            actions.extend(memory.tasks.contains_key(&key).then_some(Action::Stop(key)));
             continue;
         }
         let running = running.entry(part.backend).or_default();

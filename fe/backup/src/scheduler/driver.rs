@@ -111,14 +111,24 @@ impl Driver {
         }
     }
 
-    /// Records transfer progress and repository outages.
+    /// Records transfer progress, repository outages and bad links.
     fn record_progress(&mut self, facts: &Facts) {
-        if facts.repository_away {
-            self.memory.repository_away();
-        }
         for key in self.handles.keys().filter(|key| matches!(key, Key::Upload(_) | Key::Download(_))) {
             self.memory.stored(*key, self.job.context.shared.board.files_done(self.job.id, *key));
+            if let Some(backend) = self.memory.tasks.get(key).and_then(|task| task.backend) {
+                self.memory.stalled.record_bytes(
+                    backend,
+                    *key,
+                    self.job.context.shared.board.bytes_done(self.job.id, *key),
+                );
+            }
         }
+        if facts.repository_away {
+            return self.memory.repository_away();
+        }
+        let (context, job) = (&self.job.context, self.job.id);
+        let cut_off = context.meta.view(|state| Some(context.backends.cut_off(state, state.job(job)?.repository())));
+        self.memory.stalled.set_cut_off(cut_off.unwrap_or_default(), facts.now_ms + self.memory.timeouts.move_after_ms);
     }
 
     async fn run(mut self) {
@@ -133,10 +143,12 @@ impl Driver {
         }
         let mut applied = self.job.context.meta.applied();
         let mut changes = self.job.context.backends.changes();
+        let mut links = self.job.context.backends.link_changes();
         loop {
             self.pause_at_failpoint(failpoint::BEFORE).await;
             applied.borrow_and_update();
             changes.borrow_and_update();
+            links.borrow_and_update();
             if let Some(pause) = self.job.context.meta.view(|state| state.holding_pause(self.job.id)) {
                 self.sit_out(pause, &mut applied).await;
                 continue;
@@ -150,6 +162,7 @@ impl Driver {
             let moved_on = move || {
                 meta.view(|state| kind.position(job, state) != Some(seen) || state.holding_pause(job).is_some())
             };
+            let wake_ms = wake_ms.min(self.memory.stalled.next_deadline(facts.now_ms).unwrap_or(u64::MAX));
             let sleep = Duration::from_millis(wake_ms.saturating_sub(self.job.clock.now_ms()));
             tokio::select! {
                 Some(ended) = self.running.join_next_with_id(), if !self.running.is_empty() => {
@@ -161,6 +174,7 @@ impl Driver {
                 Some(carried) = carrying.join_next() => self.memory.carried = carried.unwrap_or_default(),
                 () = changed(&mut applied, moved_on) => (),
                 _ = changes.changed() => (),
+                _ = links.changed() => (),
                 () = tokio::time::sleep(sleep) => (),
             }
         }

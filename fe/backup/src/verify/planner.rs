@@ -70,6 +70,9 @@ fn check(listing: &Listing, memory: &Memory, facts: &Facts, actions: &mut Vec<Ac
     let live = facts.backends.keys().copied().filter(|backend| facts.up(*backend));
     let mut load: BTreeMap<BackendId, usize> = live.map(|backend| (backend, 0)).collect();
     load.extend(memory.running_by_backend().into_iter().filter(|(backend, _)| facts.up(*backend)));
+    if !load.keys().all(|backend| memory.stalled.is_cut_off(*backend)) {
+        load.retain(|backend, _| !memory.stalled.is_cut_off(*backend));
+    }
     for number in (0..listing.batches.len() as u32).filter(|number| !memory.verifying.checked.contains(number)) {
         let key = Key::Check(number);
         match memory.readiness(key, facts.now_ms) {

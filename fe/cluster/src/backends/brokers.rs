@@ -1,13 +1,12 @@
 //! Broker status from pings. One failed ping marks a broker dead and one success marks it alive. The error text is kept
 //! for SHOW BROKER.
 
-use super::hosts::Hosts;
 use super::rates::Activity;
 use coffer_proto::v1::PingReply;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A broker that takes longer to answer a ping counts as dead.
@@ -51,8 +50,6 @@ pub(super) type Name = (String, String);
 #[derive(Debug, Default)]
 pub struct Brokers {
     known: Mutex<BTreeMap<Name, BrokerStatus>>,
-    /// Resolves which machine each broker and backend is on.
-    pub(super) hosts: Arc<Hosts>,
 }
 
 impl Brokers {

@@ -11,6 +11,7 @@ use super::recovery::Admission;
 use coffer_fe_meta::catalog::cluster::{Access, Backend};
 use coffer_fe_raft::{Leadership, Meta};
 use coffer_proto::ids::{BackendId, TransactionId};
+use coffer_proto::links::{self, Cause, Faults};
 use coffer_proto::v1::agent_client::AgentClient;
 use coffer_proto::v1::{self, backend_message, leader_message};
 use coffer_proto::{channel, status};
@@ -169,7 +170,13 @@ impl Link {
         let mut failures = 0;
         loop {
             let mut registered = false;
-            let Err(error) = self.session(&mut registered).await;
+            let address = self.address.clone();
+            let error = tokio::select! {
+                biased;
+                error = until_large_packets_are_lost(&address) => error,
+                Err(error) = self.session(&mut registered) => error,
+            };
+            links::suspect(&address);
             failures = if registered { 0 } else { failures + 1 };
             if registered {
                 tracing::warn!(backend = %self.id, address = %self.address, %error, "lost a backend");
@@ -210,7 +217,8 @@ impl Link {
         let (hello, term) = self.hello();
         // Cannot fail, because the receiver is still in scope.
         let _ = down.send(hello).await;
-        let mut client = AgentClient::new(channel::connect(&self.address)?)
+        let channel = channel::connect(&self.address)?;
+        let mut client = AgentClient::new(channel.clone())
             .max_decoding_message_size(channel::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(channel::MAX_MESSAGE_BYTES);
         let peer = self.peer();
@@ -228,7 +236,12 @@ impl Link {
         };
         *registered = true;
         self.on_registered(&said);
-        self.pump(down, up, term).await
+        let (hub, address) = (Arc::clone(&self.hub), self.address.clone());
+        links::reconsider(&address);
+        tokio::select! {
+            ended = self.pump(down, up, term) => ended,
+            never = hub.links.follow(&address, || Ok(channel.clone())) => Ok(never),
+        }
     }
 
     fn on_registered(&self, said: &v1::Registered) {
@@ -302,6 +315,16 @@ impl Link {
             backend_message::Kind::Tablets(said) => registry.report(self.id, said),
         }
     }
+}
+
+/// Heartbeats pass such a link, but tasks and reports do not, so the backend has to count as down.
+async fn until_large_packets_are_lost(address: &str) -> Error {
+    let detail = |faults: &Faults| {
+        faults.get(address).filter(|fault| fault.cause == Cause::LargePackets).map(|fault| fault.detail.clone())
+    };
+    let found =
+        links::faults().wait_for(|faults| detail(faults).is_some()).await.ok().and_then(|faults| detail(&faults));
+    Error::unavailable(format!("backend {address}: {}", found.unwrap_or_default()))
 }
 
 async fn next(up: &mut Streaming<v1::BackendMessage>, peer: &str) -> Result<backend_message::Kind> {

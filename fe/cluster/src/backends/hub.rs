@@ -8,6 +8,7 @@ use super::replica_locks::ReplicaLocks;
 use super::tasks::Tasks;
 use crate::config::Config;
 use crate::keyring::Keyring;
+use crate::links::Reports;
 use crate::rate_hours::limits_at;
 use crate::running_queries::RunningQueries;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
@@ -16,10 +17,12 @@ use coffer_fe_meta::state::State;
 use coffer_proto::channel::{self, Channels};
 use coffer_proto::ids::{BackendId, TransactionId};
 use coffer_proto::v1;
+use coffer_stdx::active::Active;
 use coffer_stdx::time::now_ms;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 /// Capacity of the event buffer for slow receivers.
 const EVENTS_KEPT: usize = 1_024;
@@ -49,6 +52,12 @@ pub(super) struct Hub {
     pub(super) rates: Rates,
     pub(super) queries: RunningQueries,
     pub(super) health: Health,
+    pub(super) links: Reports,
+    /// On a follower: the backends that the leader does not pick as coordinators.
+    pub(super) poor_coordinators: watch::Sender<BTreeSet<BackendId>>,
+    /// On a follower: the leader, if it can relay scans.
+    pub(super) relay: watch::Sender<Option<String>>,
+    pub(super) unrepeatable: Active,
     /// Replicas that are being copied or dropped.
     pub(super) replica_locks: Arc<ReplicaLocks>,
     /// Decrypts repository secrets.
@@ -76,6 +85,10 @@ impl Hub {
             rates: Rates::default(),
             queries: RunningQueries::default(),
             health: Health::default(),
+            links: Reports::default(),
+            poor_coordinators: watch::Sender::default(),
+            relay: watch::Sender::default(),
+            unrepeatable: Active::default(),
             replica_locks: Arc::default(),
             events: broadcast::Sender::new(EVENTS_KEPT),
             remote: RwLock::default(),

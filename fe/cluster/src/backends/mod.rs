@@ -24,6 +24,7 @@ mod hosts;
 mod hub;
 mod ping;
 mod rates;
+mod reach;
 pub mod reconcile;
 mod recovery;
 mod redundant_replicas;
@@ -48,7 +49,7 @@ use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, RepositoryId, TabletId};
-use coffer_proto::{status, v1};
+use coffer_proto::{links, status, v1};
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, Result};
 use hub::Hub;
@@ -77,8 +78,9 @@ pub fn start(meta: Meta, config: Arc<Config>, shutdown: Shutdown) -> Backends {
     shutdown.spawn(control::supervise(meta.clone(), Arc::clone(&hub), shutdown.clone()));
     shutdown.spawn(reconcile::follow(meta.clone(), Arc::clone(&hub), shutdown.clone()));
     shutdown.spawn(ping::supervise(meta.clone(), Arc::clone(&hub), shutdown.clone()));
-    let (hosts, own) = (Arc::clone(&hub.brokers.hosts), hub.config.host.clone());
-    shutdown.spawn(hosts::follow(meta.clone(), hosts, own, shutdown.clone()));
+    shutdown.spawn(shutdown.token().run_until_cancelled_owned(hosts::follow(meta.clone())));
+    let (shared, own) = (Arc::clone(&hub), hub.config.grpc_address());
+    shutdown.spawn(shutdown.token().run_until_cancelled_owned(async move { shared.links.follow_own(&own).await }));
     let backends = Backends { hub, connected: true };
     shutdown.spawn(health::follow(meta, backends.clone(), shutdown.clone()));
     backends
@@ -196,6 +198,10 @@ impl Backends {
         turn: u64,
     ) -> Result<v1::StorageSpec> {
         let mut spec = storage::spec(&self.hub.brokers, &state.brokers, repository, near, turn)?;
+        let fails = |broker: &String| {
+            self.hub.links.faults.borrow().get(broker).is_some_and(|faults| faults.contains_key(&repository.location))
+        };
+        spec.brokers.sort_by_cached_key(fails);
         spec.limit = self.hub.limit(state, repository);
         crate::protection::with_properties(spec, self.hub.keyring.open(&repository.properties)?)
     }
@@ -259,6 +265,8 @@ impl Backends {
     ) -> Result<Option<v1::task_result::Output>> {
         let mut changes = self.hub.registry.changes();
         let mut handle = self.hub.tasks.submit(backend, task_id, work)?;
+        let address = self.status(backend).unwrap_or_default().address;
+        let mut observed = Box::pin(links::observe(&address));
         loop {
             let seen = handle.state();
             if let Some(result) = seen.result {
@@ -274,6 +282,7 @@ impl Backends {
             };
             tokio::select! {
                 () = handle.changed() => (),
+                never = &mut observed, if self.connected => match never {},
                 _ = changes.changed() => (),
                 () = sleep(timeout) => return Err(self.not_alive_error(backend)),
             }
@@ -290,6 +299,7 @@ impl Backends {
         let name = format!("backend {address}");
         let reply = tokio::select! {
             reply = request(channels.to(&address)?) => reply,
+            never = links::observe(&address) => match never {},
             () = self.until(|| !self.alive(backend.id)) => {
                 channels.renew(&address);
                 return Err(Error::unavailable(format!("{name} stopped answering; see SHOW BACKENDS")));

@@ -11,7 +11,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_proto::v1::broker_client::BrokerClient;
 use coffer_proto::v1::{PingReply, PingRequest, RateLimit};
-use coffer_proto::{channel, status};
+use coffer_proto::{channel, links, status};
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +93,7 @@ impl Pingers {
                     news: self.news.subscribe(),
                 };
                 let stop = token.clone();
-                self.shutdown.spawn(async move { stop.run_until_cancelled(pinger.keep_pinging()).await });
+                self.shutdown.spawn(async move { stop.run_until_cancelled(pinger.run()).await });
                 self.running.insert(name, token);
             }
         }
@@ -108,21 +108,31 @@ struct Pinger {
 }
 
 impl Pinger {
-    async fn keep_pinging(mut self) {
-        let (name, address) = self.name.clone();
+    async fn run(self) {
+        let (hub, address) = (Arc::clone(&self.hub), self.name.1.clone());
         let channel = channel::connect(&address);
+        tokio::select! {
+            () = self.keep_pinging(&channel) => (),
+            never = hub.links.follow(&address, || channel.clone()) => match never {},
+        }
+    }
+
+    async fn keep_pinging(mut self, channel: &Result<Channel>) {
+        let (name, address) = self.name.clone();
         loop {
             self.news.borrow_and_update();
             let request = self.meta.view(|state| self.request(state));
             let is_known = self.hub.brokers.status(&name, &address).is_some_and(|status| status.alive);
-            let answer = match &channel {
+            let answer = match channel {
                 Ok(channel) => ping(channel.clone(), request, &address, is_known).await,
                 Err(error) => Err(error.clone()),
             };
             if let Err(error) = &answer {
                 tracing::debug!(broker = %name, %address, %error, "a broker does not answer");
+                links::suspect(&address);
             }
             if self.hub.brokers.pinged(&name, &address, answer) {
+                links::reconsider(&address);
                 self.hub.registry.touch();
             }
             tokio::select! {

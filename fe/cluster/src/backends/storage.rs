@@ -1,6 +1,7 @@
 //! Builds a repository's storage spec, with its brokers in order of preference.
 
 use super::brokers::Brokers;
+use super::hosts::same_machine;
 use coffer_fe_meta::catalog::cluster::{Access, BrokerGroup, Repository};
 use coffer_fe_meta::error;
 use coffer_proto::v1::StorageSpec;
@@ -16,7 +17,7 @@ fn rank(brokers: &Brokers, name: &str, address: &str, near: &str) -> Option<(u8,
         Some(_) => return None,
     };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    Some((tried, u8::from(!brokers.hosts.same_machine(host, near))))
+    Some((tried, u8::from(!same_machine(host, near))))
 }
 
 /// The storage spec without properties, which the caller decrypts. `near` is the client's host; `turn` rotates equally

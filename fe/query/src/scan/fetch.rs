@@ -13,6 +13,7 @@ use super::pin::TabletRead;
 use super::runtime_filter::Hint;
 use super::source::{Batches, Source};
 use coffer_proto::ids::{BackendId, TableId};
+use coffer_proto::links;
 use coffer_proto::scan::{AFTER_VERSION, CONDITION, LAYOUT};
 use coffer_proto::v1::{ScanCondition, ScanTicket, TabletVersion};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -110,11 +111,17 @@ struct Reader {
     /// Rows to skip in the open stream, because an earlier replica already delivered them.
     skip: usize,
     failures: Vec<Error>,
+    /// The number of replicas. Those that were left because of a bad link follow them in `tablet.replicas`, for a last try.
+    replica_count: usize,
 }
 
 impl Reader {
     fn new(source: Arc<dyn Source>, spec: Arc<ScanSpec>, tablet: TabletRead) -> Reader {
+        let is_cut_off =
+            |backend: &&BackendId| spec.addresses.get(backend).is_some_and(|address| links::fault(address).is_some());
+        tablet.replicas.iter().filter(is_cut_off).for_each(|backend| spec.unreachable.add(*backend));
         Reader {
+            replica_count: tablet.replicas.len(),
             condition: spec.condition_now(),
             source,
             spec,
@@ -130,11 +137,13 @@ impl Reader {
 
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         loop {
-            let Some(open) = &mut self.open else {
+            let Some(mut open) = self.open.take() else {
                 self.open_next().await?;
                 continue;
             };
-            match open.next().await {
+            let next = self.unless_cut_off(open.try_next()).await;
+            self.open = Some(open);
+            match next.transpose() {
                 Some(Ok(batch)) => {
                     self.check(&batch)?;
                     let skipped = self.skip.min(batch.num_rows());
@@ -165,15 +174,33 @@ impl Reader {
         let Some(backend) = self.tablet.replicas.get(self.next).copied() else { return Err(self.exhausted()) };
         self.next += 1;
         self.skip = self.done;
-        let Some(address) = self.spec.addresses.get(&backend) else {
+        let (source, spec) = (Arc::clone(&self.source), Arc::clone(&self.spec));
+        let Some(address) = spec.addresses.get(&backend) else {
             let why = "is not part of the cluster, or not yet reconciled after a metadata recovery";
             return self.failed(Error::unavailable(format!("backend {backend} {why}")));
         };
-        match self.source.open(address, self.ticket()).await {
+        let opening = source.open(address, self.ticket());
+        match self.unless_cut_off(opening).await {
             Ok(open) => self.open = Some(open),
             Err(error) => self.failed(error)?,
         }
         Ok(())
+    }
+
+    /// Waits for the current replica. If its link is bad and another replica is untried, fails and puts it last.
+    async fn unless_cut_off<T>(&mut self, answer: impl Future<Output = Result<T>>) -> Result<T> {
+        let current = self.last_tried().filter(|_| self.next < self.replica_count);
+        let Some((backend, address)) = current.and_then(|backend| self.spec.addresses.get_key_value(&backend)) else {
+            return answer.await;
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            error = self.source.until_cut_off(address) => {
+                self.tablet.replicas.push(*backend);
+                Err(error)
+            }
+        }
     }
 
     /// The replica tried last.
@@ -240,7 +267,7 @@ impl Reader {
                 self.tablet.tablet,
                 self.spec.table_name,
                 self.tablet.version,
-                self.tablet.replicas.len(),
+                self.replica_count,
                 causes.join("; ")
             ),
         )

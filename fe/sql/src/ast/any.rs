@@ -54,6 +54,11 @@ pub enum AnyStatement {
         repository: String,
         label: Option<String>,
     },
+    /// ALTER SYSTEM TRANSFER LEADER [TO "host:port"]
+    #[non_exhaustive]
+    TransferLeader {
+        to: Option<String>,
+    },
 }
 
 impl AnyStatement {
@@ -74,6 +79,7 @@ impl AnyStatement {
             | AnyStatement::RecoverSetAside { .. }
             | AnyStatement::DismissSetAside(_)
             | AnyStatement::SwapPartition(_)
+            | AnyStatement::TransferLeader { .. }
             | AnyStatement::DismissMisdated { .. } => false,
         }
     }

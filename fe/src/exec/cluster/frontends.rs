@@ -1,11 +1,12 @@
-//! ALTER SYSTEM ADD and DROP of frontends.
+//! ALTER SYSTEM ADD and DROP of frontends, and TRANSFER LEADER.
 //!
-//! Both only change the catalog. The leader, or its successor after a failure, then updates the Raft membership
+//! The first two only change the catalog. The leader, or its successor after a failure, then updates the Raft membership
 //! ([`coffer_fe_raft::membership`]).
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::names::host_and_port;
+use coffer_fe_cluster::handover::Handover;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
@@ -26,7 +27,7 @@ pub(super) async fn drop(context: &Context, addresses: &[String], observer: bool
     let ids = meta.view(|state| find(state, addresses, observer))?;
     if ids.contains(&meta.node_id()) {
         return Err(Error::conflict(format!(
-            "frontend {} leads the cluster and cannot be dropped: stop it first, another takes over, then drop it",
+            "frontend {} leads the cluster and cannot be dropped: run ALTER SYSTEM TRANSFER LEADER or stop it first",
             context.config.grpc_address()
         )));
     }
@@ -38,6 +39,15 @@ pub(super) async fn drop(context: &Context, addresses: &[String], observer: bool
     meta.propose(Command::DropFrontends { ids: ids.clone() }).await?;
     membership::wait_until_removed(meta, &ids).await?;
     Ok(Answer::ok())
+}
+
+pub(in crate::exec) async fn transfer_leader(context: &Context, to: Option<&str>) -> Result<Answer> {
+    let meta = &context.meta;
+    let wanted = to.map(|address| meta.view(|state| find(state, &[address.to_owned()], false))).transpose()?;
+    let moved = Handover::new(meta, &context.backends).transfer(wanted.map(|ids| ids[0])).await;
+    let leader = moved.map_err(|error| error.while_doing("cannot transfer the leadership"))?;
+    let address = meta.view(|state| state.frontends.get(&leader).map(|leader| leader.address())).unwrap_or_default();
+    Ok(Answer::affected(0, format!("the leader is {address}")))
 }
 
 fn find(state: &State, addresses: &[String], observer: bool) -> Result<Vec<NodeId>> {

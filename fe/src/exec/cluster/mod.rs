@@ -1,7 +1,7 @@
 //! ALTER SYSTEM: adds and removes backends and brokers, and sets broker rate limits.
 
 pub(in crate::exec) mod drain;
-mod frontends;
+pub(in crate::exec) mod frontends;
 pub(in crate::exec) mod recovery;
 pub(in crate::exec) mod trash;
 

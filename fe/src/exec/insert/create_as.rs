@@ -1,5 +1,6 @@
 //! CREATE TABLE AS SELECT: the table is created together with its load, and dropped if that load aborts.
 
+use super::send::Failures;
 use super::{Guard, Source, append, new_label, timeout_s};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -33,7 +34,7 @@ pub(super) async fn create_as(
     let (owned, timeout_s) = (label.clone(), timeout_s(session));
     let open = move |loads: crate::load::Loads| async move { loads.begin_with_table(table, owned, timeout_s).await };
     let (plan, guard) = Guard::begin(&context.loads, open).await?;
-    let mut answer = append(context, plan, guard, rows, &schema).await?.answer(&label);
+    let mut answer = append(context, plan, guard, rows, &schema, &mut Failures::default()).await?.answer(&label);
     if let Answer::Done(done) = &mut answer {
         done.warnings = warnings;
     }

@@ -17,6 +17,7 @@ mod keys;
 mod literals;
 mod queries;
 mod rewrite;
+mod send;
 pub(in crate::exec) mod set_aside;
 mod sorter;
 pub(in crate::exec) mod warnings;
@@ -27,21 +28,14 @@ use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::query::{caller, parsing};
 use crate::exec::session::Session;
-use crate::load::probe::Port;
 use crate::load::{Begin, Loads};
 use arrow::array::{RecordBatch, RecordBatchOptions};
-use arrow::ipc::writer::StreamWriter;
 use coffer_fe_meta::error::{Error, Result, unknown_column};
 use coffer_fe_query::{Caller, Engine, QueryStream};
 use coffer_fe_raft::{author, authored_by};
 use coffer_fe_sql::ast::Insert;
-use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect};
 use coffer_proto::ids::TransactionId;
-use coffer_proto::status::from_status;
 use coffer_proto::v1;
-use coffer_proto::v1::ingest_message::Kind;
-use coffer_proto::v1::tablets_client::TabletsClient;
-use coffer_stdx::ErrorKind;
 use coffer_stdx::active::ActiveGuard;
 use coffer_stdx::time::now_ms;
 use coffer_table::{ColumnType, Schema};
@@ -49,12 +43,9 @@ use convert::{Filler, default_text};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use literals::{Literals, as_texts};
+use send::{Failures, load};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
-const IN_FLIGHT: usize = 2;
 /// Largest batch on the wire; larger ones are split between rows.
 const BATCH_BYTES: usize = 4 << 20;
 /// Bytes of VALUES text parsed at a time, rounded up to whole rows.
@@ -75,18 +66,33 @@ pub async fn insert(context: &Context, session: &Session, insert: Insert) -> Res
         Ok::<_, Error>((database.name.clone(), table.name.clone(), Arc::new(table.schema.clone())))
     })?;
     let found = [warnings::omitted_sequence(&schema, &insert.columns), warnings::partial_row(&schema, &insert.columns)];
-    let rows = Source::new(context, session, &table).rows(&schema, insert.columns, insert.source).await?;
+    let (source, mut failures) = (Source::new(context, session, &table), Failures::default());
     let label = insert.label.unwrap_or_else(|| new_label("insert"));
-    let begin = Begin { database, table, label: label.clone(), timeout_s: timeout_s(session) };
-    let (plan, guard) = Guard::begin(&context.loads, move |loads| async move { loads.begin(&begin).await }).await?;
-    let done = append(context, plan, guard, rows, &schema).await?;
-    Ok(warnings::attach(done.answer(&label), found.into_iter().flatten()))
+    let (begin, text) =
+        (Begin { database, table, label: label.clone(), timeout_s: timeout_s(session) }, Arc::new(insert.source));
+    loop {
+        let (rows, begin) = (source.rows(&schema, insert.columns.clone(), Arc::clone(&text)).await?, begin.clone());
+        let (plan, guard) = Guard::begin(&context.loads, move |loads| async move { loads.begin(&begin).await }).await?;
+        match append(context, plan, guard, rows, &schema, &mut failures).await {
+            Err(error) if failures.should_repeat(context) => {
+                tracing::warn!(label, %error, "repeating an INSERT on another backend")
+            }
+            done => return Ok(warnings::attach(done?.answer(&label), found.into_iter().flatten())),
+        }
+    }
 }
 
 /// Loads the rows and commits, or aborts.
-async fn append(context: &Context, plan: v1::LoadPlan, guard: Guard, rows: Rows, schema: &Schema) -> Result<Committed> {
+async fn append(
+    context: &Context,
+    plan: v1::LoadPlan,
+    guard: Guard,
+    rows: Rows,
+    schema: &Schema,
+    failures: &mut Failures,
+) -> Result<Committed> {
     let finished = async {
-        let request = load(context, plan, rows, schema).await?;
+        let request = load(context, plan, rows, schema, failures).await?;
         let visible = context.loads.finish(&request).await?;
         Ok(Committed { transaction: request.transaction_id, rows: request.rows, visible })
     };
@@ -148,9 +154,9 @@ impl Source {
     }
 
     /// The rows of `text` (VALUES or a query), which supplies the `named` columns, or all columns if `named` is empty.
-    async fn rows(&self, schema: &Schema, named: Vec<String>, text: String) -> Result<Rows> {
+    async fn rows(&self, schema: &Schema, named: Vec<String>, text: impl Into<Arc<String>>) -> Result<Rows> {
         let schema = Arc::new(with_fixed_defaults(&schema.for_input()));
-        Arc::new(Reader { source: self.clone(), schema, named }).rows(text).await
+        Arc::new(Reader { source: self.clone(), schema, named }).rows(text.into()).await
     }
 }
 
@@ -176,7 +182,7 @@ enum Chunk {
 
 impl Reader {
     /// Reads the first chunk eagerly, so that most errors are reported before a transaction is opened.
-    async fn rows(self: Arc<Self>, source: String) -> Result<Rows> {
+    async fn rows(self: Arc<Self>, source: Arc<String>) -> Result<Rows> {
         let step = self.rows_per_batch();
         let mut chunks = blocking(move || Ok(chunks(source, step))).await?;
         let first = self.read(chunks.next().unwrap_or_default(), 0).await?;
@@ -237,13 +243,13 @@ impl Reader {
 }
 
 /// Splits a plain VALUES list into lists of at most `rows` rows. Any other source is returned unchanged.
-fn chunks(source: String, rows: usize) -> Box<dyn Iterator<Item = String> + Send> {
+fn chunks(source: Arc<String>, rows: usize) -> Box<dyn Iterator<Item = String> + Send> {
     let list = source.split_at_checked(VALUES.len()).filter(|(word, _)| word.eq_ignore_ascii_case(VALUES));
     match list.and_then(|(_, list)| coffer_mysql::split::row_chunks(list, rows, CHUNK_BYTES)) {
         Some(ranges) => {
             Box::new(ranges.into_iter().map(move |range| format!("{VALUES} {}", &source[VALUES.len()..][range])))
         }
-        None => Box::new(std::iter::once(source)),
+        None => Box::new(std::iter::once(Arc::unwrap_or_clone(source))),
     }
 }
 
@@ -369,96 +375,11 @@ impl Columns {
     }
 }
 
-/// Streams the rows to a backend, and returns the request that finishes the transaction.
-async fn load(context: &Context, plan: v1::LoadPlan, rows: Rows, schema: &Schema) -> Result<v1::FinishLoadRequest> {
-    let known: Schema = serde_json::from_str(&plan.schema).map_err(|error| Error::bug(format!("schema: {error}")))?;
-    if known != *schema {
-        return Err(Error::conflict("the table was changed during the statement; run it again"));
-    }
-    let (transaction_id, limit) = (plan.transaction_id, Duration::from_secs(u64::from(plan.timeout_s)));
-    let backend = context.loads.reachable_backend(Port::Grpc).await?;
-    let peer = format!("backend {}", backend.grpc);
-    let mut client = TabletsClient::new(connect(&backend.grpc)?)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let (sender, receiver) = mpsc::channel(IN_FLIGHT);
-    let ask = async {
-        let reply = client.ingest(ReceiverStream::new(receiver)).await;
-        reply.map(tonic::Response::into_inner).map_err(|status| from_status(&status, &peer))
-    };
-    let both = async {
-        tokio::pin!(ask);
-        tokio::select! {
-            sent = produce(plan, rows, sender) => {
-                let sent = sent?;
-                let reply = ask.await?;
-                if reply.rows != sent {
-                    let text = format!("{peer} took {} of {sent} rows of transaction {transaction_id}", reply.rows);
-                    return Err(Error::bug(text));
-                }
-                Ok(reply)
-            }
-            reply = &mut ask => match reply {
-                Err(error) => Err(error),
-                Ok(_) => Err(Error::new(ErrorKind::Bug, format!("{peer} answered before it had all rows"))),
-            },
-        }
-    };
-    let reply = tokio::time::timeout(limit, both)
-        .await
-        .map_err(|_| Error::timeout(format!("INSERT did not finish in {} s", limit.as_secs())))??;
-    let (rows, bytes) = (reply.rows, reply.bytes);
-    Ok(v1::FinishLoadRequest { transaction_id, tablets: reply.tablets, rows, bytes, two_phase: false })
-}
-
-/// Sends the plan, then all rows; returns the row count. Never returns if the receiver closes, so the RPC's error wins.
-async fn produce(plan: v1::LoadPlan, mut rows: Rows, sender: mpsc::Sender<v1::IngestMessage>) -> Result<u64> {
-    let mut sent = 0;
-    if sender.send(v1::IngestMessage { kind: Some(Kind::Plan(plan)) }).await.is_err() {
-        return std::future::pending().await;
-    }
-    while let Some(batch) = rows.try_next().await? {
-        if batch.num_rows() == 0 {
-            continue;
-        }
-        sent += batch.num_rows() as u64;
-        for piece in blocking(move || encode(&batch)).await? {
-            if sender.send(v1::IngestMessage { kind: Some(Kind::Batch(piece.into())) }).await.is_err() {
-                return std::future::pending().await;
-            }
-        }
-    }
-    Ok(sent)
-}
-
-/// Encodes `batch` as Arrow IPC streams, splitting it between rows until each stream fits in a gRPC message.
-fn encode(batch: &RecordBatch) -> Result<Vec<Vec<u8>>> {
-    let mut bytes = Vec::new();
-    let mut write = || {
-        let mut writer = StreamWriter::try_new(&mut bytes, &batch.schema())?;
-        writer.write(batch)?;
-        writer.finish()
-    };
-    write().map_err(|error: arrow::error::ArrowError| Error::bug(format!("encode rows of INSERT: {error}")))?;
-    let rows = batch.num_rows();
-    if bytes.len() <= BATCH_BYTES || rows == 1 {
-        if bytes.len() > MAX_MESSAGE_BYTES {
-            let (size, most) = (bytes.len(), MAX_MESSAGE_BYTES);
-            return Err(Error::limit(format!("a row of {size} bytes is too large for INSERT, {most} are allowed")));
-        }
-        return Ok(vec![bytes]);
-    }
-    let mut pieces = encode(&batch.slice(0, rows / 2))?;
-    pieces.extend(encode(&batch.slice(rows / 2, rows - rows / 2))?);
-    Ok(pieces)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray};
     use arrow::datatypes::Int32Type;
-    use arrow::ipc::reader::StreamReader;
     use coffer_table::Column;
 
     fn schema() -> Schema {
@@ -511,19 +432,5 @@ mod tests {
             let error = origins(&schema(), "t", &names(named), given).unwrap_err();
             assert_eq!(error.number(), number, "{error}");
         }
-    }
-
-    #[test]
-    fn large_batches_are_split_between_rows() {
-        let text = "x".repeat(1 << 20);
-        let array = Arc::new(StringArray::from(vec![text.as_str(); 9])) as ArrayRef;
-        let batch = RecordBatch::try_from_iter([("a", array)]).unwrap();
-        let pieces = encode(&batch).unwrap();
-        assert!(pieces.len() >= 3 && pieces.iter().all(|piece| piece.len() <= BATCH_BYTES));
-        let rows: usize = pieces
-            .iter()
-            .map(|piece| StreamReader::try_new(&piece[..], None).unwrap().next().unwrap().unwrap().num_rows())
-            .sum();
-        assert_eq!(rows, 9);
     }
 }

@@ -3,6 +3,7 @@
 use super::change::{self, Change};
 use super::create_as::create_as;
 use super::queries::Target;
+use super::send::Failures;
 use super::{Committed, Guard, Source, load, new_label, timeout_s, warnings};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -54,18 +55,21 @@ pub(in crate::exec) async fn rewrite_with(
         Ok::<_, Error>((database.name.clone(), table.name.clone(), warning))
     })?;
     let source = Source::new(context, session, &table);
-    let mut attempt = 1;
+    let (mut attempt, mut failures) = (1, Failures::default());
     loop {
         let (database, table) = (database.clone(), table.clone());
         let begin = Begin { database: database.clone(), table, label: label.clone(), timeout_s: timeout_s(session) };
         let (plan, guard) = Guard::begin(&context.loads, move |loads| async move { loads.begin(&begin).await }).await?;
         let outcome = async {
             let _hold = if attempt > 1 { Some(context.loads.hold_table(guard.id).await?) } else { None };
-            run(context, &source, &database, &statement, plan, recycles).await
+            run(context, &source, (&database, &statement), plan, recycles, &mut failures).await
         };
         let outcome = outcome.await;
         match guard.settle(outcome).await {
             Err(error) if error.number() == WRITE_CONFLICT && attempt < ATTEMPTS => attempt += 1,
+            Err(error) if failures.should_repeat(context) => {
+                tracing::warn!(label, %error, "repeating a statement on another backend")
+            }
             outcome => return outcome.map(|done| warnings::attach(done.answer(&label), warning)),
         }
     }
@@ -74,10 +78,10 @@ pub(in crate::exec) async fn rewrite_with(
 async fn run(
     context: &Context,
     source: &Source,
-    database: &str,
-    statement: &Rewrite,
+    (database, statement): (&str, &Rewrite),
     mut plan: v1::LoadPlan,
     recycles: bool,
+    failures: &mut Failures,
 ) -> Result<Committed> {
     let table = context.loads.table_of(TransactionId(plan.transaction_id))?;
     let target = Target { database, table: &table };
@@ -88,7 +92,7 @@ async fn run(
         Rewrite::CreateAs { .. } => return Err(Error::bug("CREATE TABLE AS SELECT rewrites no table")),
     };
     let (request, effect) =
-        futures::future::try_join(load(context, plan, change.rows, &table.schema), change.effect).await?;
+        futures::future::try_join(load(context, plan, change.rows, &table.schema, failures), change.effect).await?;
     let visible = context.loads.finish_rewrite(&request, &table, effect.removed, recycles).await?;
     Ok(Committed { transaction: request.transaction_id, rows: effect.affected.unwrap_or(request.rows), visible })
 }

@@ -1,5 +1,6 @@
 //! Loads set-aside rows into a new table. As in CREATE TABLE AS SELECT, the table is dropped if its load aborts.
 
+use super::send::Failures;
 use super::{Guard, Rows, append, new_label};
 use crate::exec::context::Context;
 use crate::exec::ddl::new_table;
@@ -47,7 +48,9 @@ pub(in crate::exec) async fn load(
     if let Err(error) = context.meta.propose(Extension::SetAside(claim).at(now_ms())).await {
         return guard.settle(Err(error)).await;
     }
-    Ok(append(context, plan, guard, rows(context, group, schema.arrow()), &schema).await?.rows)
+    Ok(append(context, plan, guard, rows(context, group, schema.arrow()), &schema, &mut Failures::default())
+        .await?
+        .rows)
 }
 
 fn rows(context: &Context, group: &Group, target: SchemaRef) -> Rows {

@@ -5,6 +5,7 @@ pub(super) mod dynamic;
 pub(super) mod frontends;
 mod health;
 mod jobs;
+pub(super) mod links;
 mod mysql_table;
 pub(super) mod nodes;
 mod proc;

@@ -16,7 +16,7 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const ROOT_ENTRIES: [&str; 16] = [
+const ROOT_ENTRIES: [&str; 17] = [
     "attachments",
     "backends",
     "brokers",
@@ -27,6 +27,7 @@ const ROOT_ENTRIES: [&str; 16] = [
     "frontends",
     "history",
     "jobs",
+    "links",
     "protection",
     "recovery",
     "recycle_bin",

@@ -95,6 +95,10 @@ impl Job {
         if backends.is_empty() {
             return Err(Error::unavailable("no backend is alive; see SHOW BACKENDS"));
         }
+        let poor = loads.shared.backends.poor_coordinators();
+        if poor.len() < backends.len() {
+            backends.retain(|backend| !poor.contains(&BackendId(backend.backend_id)));
+        }
         let first = self.plan.transaction_id as usize % backends.len();
         backends.rotate_left(first);
         let shares = shares::divide(groups, (backends.len() * self.spec.readers_per_backend).min(MAX_READERS));

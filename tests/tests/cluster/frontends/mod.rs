@@ -13,6 +13,7 @@ mod operator_errors;
 mod partitions;
 mod proxy;
 mod recovery;
+mod transfer;
 
 fn soak() -> bool {
     std::env::var_os("COFFER_SOAK").is_some()

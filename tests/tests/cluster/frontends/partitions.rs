@@ -1,12 +1,11 @@
 //! Frontends that are unreachable or were down for long neither become leader nor disrupt the leader, and catch up when
 //! they return.
 
-use super::faults::others;
+use super::faults::{others, wait_for_new_leader};
 use super::members::at;
 use super::proxy::Network;
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
-use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 
 /// Log messages of a frontend whose pre-vote fails, and of one whose pre-vote succeeds.
@@ -109,30 +108,28 @@ async fn a_long_partitioned_or_frozen_follower_rejoins_without_an_election() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_with_blocked_inbound_calls_keeps_leading() -> Outcome {
+async fn a_leader_with_blocked_inbound_calls_hands_over_and_the_links_are_named() -> Outcome {
     let (network, cluster) = three().await?;
     let (leader, follower) = leader_and_follower(&cluster).await?;
     network.cut_inbound(&leader.name);
-    eventually("the others do not reach it", READY_LIMIT, || async {
-        let rows = at(follower).query("SHOW FRONTENDS").await?;
-        let address = leader.advertised()?;
-        let is_leader = |row: &&Row| format!("{}:{}", row.get("Host"), row.get("EditLogPort")) == address;
-        let lost = rows.iter().find(is_leader).is_some_and(|row| row.get("Alive") == "false");
-        anyhow::ensure!(lost, "{rows:?}");
+    until_not_ready(follower, "has not answered this frontend").await?;
+    wait_for_new_leader(&cluster, leader).await?;
+    done(&mut at(follower), "CREATE DATABASE meanwhile").await?;
+    let links = at(follower).query("SHOW PROC '/links'").await?;
+    assert_eq!(Vec::from_iter(links.iter().map(|row| row.get("To"))), [&leader.advertised()?; 2], "{links:?}");
+    // The old leader still cannot be called, but fetches the log.
+    until_it_has(leader, "meanwhile").await?;
+    done(&mut at(leader), "CREATE DATABASE forwarded").await?;
+    eventually("the metric names the link", READY_LIMIT, || async {
+        let (_, page) = coffer_tests::http::get(cluster.leader().await?, "/metrics").await?;
+        let (from, to) = (follower.advertised()?, leader.advertised()?);
+        anyhow::ensure!(
+            page.contains(&format!("coffer_fe_link_failing{{from=\"frontend {from}\",to=\"frontend {to}\"}} 1"))
+        );
         Ok(())
     })
     .await?;
-    for n in 0..5 {
-        done(&mut at(leader), &format!("CREATE DATABASE d{n}")).await?;
-    }
-    // The followers still receive the leader's log.
-    until_it_has(follower, "d4").await?;
-    until_not_ready(follower, "has not answered this frontend").await?;
-    // A statement that cannot be forwarded to the leader fails in bounded time.
-    let refused = at(follower).error("CREATE DATABASE never").await?;
-    assert!(refused.message.contains("not ready") || refused.message.contains("was lost"), "{refused:?}");
     network.heal();
-    done(&mut at(follower), "CREATE DATABASE after").await?;
     until_ready(follower).await
 }
 
