@@ -71,6 +71,14 @@ groups:
           summary: Prometheus cannot scrape {{ $labels.instance }}
           description: Check the process, the network and the metrics token.
 
+      - alert: CofferLinkFailing
+        expr: max by (job, from, to) (max_over_time(coffer_fe_link_failing[1m])) == 1
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: The link from {{ $labels.from }} to {{ $labels.to }} fails
+          description: SHOW PROC "/links" gives the cause.
+
       - alert: CofferNoLeader
         expr: count by (job) (up{job=~"coffer.*"}) unless on (job) coffer_fe_raft_leading == 1
         for: 1m

@@ -274,3 +274,21 @@ tests:
             exp_annotations:
               summary: Backend be1 has had corrupt replicas for an hour
               description: Automatic repair has not replaced them. See ADMIN SHOW REPLICA STATUS.
+
+  - name: a bad link alerts once, also across a change of the leader
+    interval: 15s
+    input_series:
+      - series: 'coffer_fe_link_failing{job="coffer", instance="fe1", from="backend be1:9050", to="broker br1:8000"}'
+        values: 1x6 stale
+      - series: 'coffer_fe_link_failing{job="coffer", instance="fe2", from="backend be1:9050", to="broker br1:8000"}'
+        values: _x8 1x12 stale
+    alert_rule_test:
+      - { eval_time: 2m, alertname: CofferLinkFailing, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: CofferLinkFailing
+        exp_alerts:
+          - exp_labels: { job: coffer, severity: warning, from: "backend be1:9050", to: "broker br1:8000" }
+            exp_annotations:
+              summary: The link from backend be1:9050 to broker br1:8000 fails
+              description: SHOW PROC "/links" gives the cause.
+      - { eval_time: 8m, alertname: CofferLinkFailing, exp_alerts: [] }

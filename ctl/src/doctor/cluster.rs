@@ -1,6 +1,7 @@
 //! Assesses cluster health from the rows of SHOW FRONTENDS, BACKENDS, BROKER, REPOSITORIES and PARTITIONS. No I/O.
 
 use super::finding::Finding;
+use super::links;
 use super::reach::judge_clock;
 use crate::sql::Row;
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) with_offline_disk: BTreeSet<String>,
     pub(crate) brokers: Vec<Row>,
     pub(crate) repositories: Vec<Row>,
+    pub(crate) links: Vec<Row>,
     pub(crate) tables: Vec<TableStatus>,
     /// The totals row of SHOW PROC "/cluster_health/tablet_health"; empty if the frontend does not support it.
     pub(crate) health: Vec<Row>,
@@ -38,14 +40,15 @@ pub(crate) struct TableStatus {
 }
 
 pub(crate) fn judge(shown: &ClusterStatus, own_version: &str) -> Vec<Finding> {
-    let mut findings = frontends(&shown.frontends);
+    let mut findings = frontends(&shown.frontends, &shown.links);
     findings.extend(shown.backends.iter().flat_map(|row| backend(row, shown)));
     let alive = shown.backends.iter().filter(|row| is_true(row.get("Alive"))).count();
     if shown.backends.is_empty() {
         let advice = "add each backend with ALTER SYSTEM ADD BACKEND \"host:9050\"";
         findings.push(Finding::problem("nodes", "backends", "none are registered", advice));
     }
-    findings.extend(shown.brokers.iter().map(broker));
+    findings.extend(shown.brokers.iter().map(|row| broker(row, &shown.links)));
+    findings.extend(links::judge(&shown.links));
     findings.extend(shown.brokers.iter().filter_map(clock));
     findings.extend(versions(shown, own_version));
     findings.extend(shown.repositories.iter().map(repository));
@@ -61,7 +64,7 @@ fn at(row: &Row, port: &str) -> String {
     format!("{}:{}", row.get("Host"), row.get(port))
 }
 
-fn frontends(rows: &[Row]) -> Vec<Finding> {
+fn frontends(rows: &[Row], links: &[Row]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !rows.iter().any(|row| is_true(row.get("IsMaster")) && is_true(row.get("Alive"))) {
         let advice = "start a majority of the frontends, and check their journals and that they reach each other's \
@@ -79,6 +82,7 @@ fn frontends(rows: &[Row]) -> Vec<Finding> {
                 let advice = "fix this before the frontend becomes the leader; see section 2 of the guide";
                 Finding::problem("nodes", &about, row.get("ErrMsg"), advice)
             }
+            false if let Some(finding) = links::cut_off(links, &about, &at(row, port)) => finding,
             false => {
                 let found = format!("unreachable from the other frontends: {}", row.get("ErrMsg"));
                 Finding::problem(
@@ -109,7 +113,8 @@ fn backend(row: &Row, shown: &ClusterStatus) -> Vec<Finding> {
         let found = format!("down, with {} replicas: {}", row.get("TabletNum"), row.get("ErrMsg"));
         let advice = "run systemctl status coffer-be on its host; if it is permanently lost, run ALTER SYSTEM DROPP \
                       BACKEND";
-        return vec![Finding::problem("nodes", &about, found, advice)];
+        let cut_off = links::cut_off(&shown.links, &about, &at(row, "HeartbeatPort"));
+        return vec![cut_off.unwrap_or_else(|| Finding::problem("nodes", &about, found, advice))];
     }
     let mut findings = vec![Finding::ok("nodes", &about, format!("alive, {} replicas", row.get("TabletNum")))];
     if shown.with_offline_disk.contains(row.get("BackendId")) {
@@ -129,12 +134,13 @@ fn backend(row: &Row, shown: &ClusterStatus) -> Vec<Finding> {
     findings
 }
 
-fn broker(row: &Row) -> Finding {
+fn broker(row: &Row, links: &[Row]) -> Finding {
     let about = format!("broker {} {}", row.get("Name"), at(row, "Port"));
     if !is_true(row.get("Alive")) {
         let advice = "run systemctl status coffer-broker on its host, and check that frontends and backends can \
                       reach port 8000";
-        return Finding::problem("nodes", &about, format!("down: {}", row.get("ErrMsg")), advice);
+        let down = || Finding::problem("nodes", &about, format!("down: {}", row.get("ErrMsg")), advice);
+        return links::cut_off(links, &about, &at(row, "Port")).unwrap_or_else(down);
     }
     match row.get("Waiting").parse::<u64>().unwrap_or(0) {
         0 => Finding::ok("nodes", &about, "alive"),
@@ -298,6 +304,7 @@ mod tests {
             frontends: vec![frontend("true", "true"), frontend("false", "true"), frontend("false", "true")],
             backends: vec![backend_row("true", "10.00 %", "1"), backend_row("true", "10.00 %", "1")],
             with_offline_disk: BTreeSet::new(),
+            links: Vec::new(),
             brokers: vec![Row::of(&[("Name", "b"), ("Alive", "true"), ("Waiting", "0"), ("Version", "1")])],
             repositories: vec![Row::of(&[("RepoName", "r"), ("ErrMsg", "NULL"), ("Location", "s3://x")])],
             tables: vec![TableStatus { name: "d.t".to_owned(), replicas: (2, 2), bad: 0, behind: 0 }],
@@ -380,5 +387,26 @@ mod tests {
         assert!(found(&shown).1.contains("1 with one replica, such as d.t; tables: 3 more were not"));
         assert!(judge(&well(), "2").iter().any(|f| f.found.contains("this cofferctl is 2")));
         assert!(versions(&ClusterStatus::default(), "1").is_none());
+    }
+
+    #[test]
+    fn a_backend_that_a_follower_reaches_is_not_to_be_dropped() {
+        for (witness, is_running) in [("g:9010", true), ("", false)] {
+            let link = [
+                ("FromRole", "frontend"),
+                ("From", "f:9010"),
+                ("ToRole", "backend"),
+                ("To", "b:9050"),
+                ("ReachedBy", witness),
+            ];
+            let shown = ClusterStatus {
+                backends: vec![backend_row("false", "1 %", "1")],
+                links: vec![Row::of(&link)],
+                ..well()
+            };
+            let text = crate::doctor::finding::text(&judge(&shown, "1"), false);
+            assert_eq!(text.contains("frontend f:9010 to backend b:9050"), is_running, "{text}");
+            assert_eq!(text.contains("DROPP"), !is_running, "{text}");
+        }
     }
 }

@@ -7,6 +7,7 @@ mod accounts;
 mod backups;
 mod cluster;
 mod finding;
+mod links;
 mod local;
 mod membership;
 mod permissions;
@@ -125,7 +126,8 @@ async fn gather(session: &mut Session) -> Result<ClusterStatus> {
             shown.with_offline_disk.insert(id.to_owned());
         }
     }
-    // Ignore an error, because older frontends do not support this SHOW PROC path.
+    // Ignore an error, because older frontends do not support these SHOW PROC paths.
+    shown.links = session.query("SHOW PROC \"/links\"").await.unwrap_or_default();
     let health = session.query("SHOW PROC \"/cluster_health/tablet_health\"").await.unwrap_or_default();
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();
     let system = ["information_schema", "mysql"];
