@@ -21,6 +21,9 @@ pub(crate) struct Arguments {
     /// Migrate all databases to the other cluster instead, and in some seeds back.
     #[arg(long, conflicts_with_all = ["days", "fail_overs", "prove"])]
     pub(crate) migrations: bool,
+    /// Break some links instead, and check how soon the work goes on. The seeds take the faults in turn.
+    #[arg(long, conflicts_with_all = ["days", "fail_overs", "migrations", "prove"])]
+    pub(crate) links: bool,
     /// Plant these faults in turn, or all of them, and report the seeds needed to find each. Give the seeds first.
     #[arg(long, value_name = "FAULT", num_args = 0.., hide_possible_values = true)]
     #[arg(conflicts_with_all = ["plant", "trace", "twice", "recommended", "fail_overs", "days"])]
@@ -62,6 +65,7 @@ impl Arguments {
             (self.days > 0).then(|| format!("--days={}", self.days)),
             self.fail_overs.then(|| "--fail-overs".to_owned()),
             self.migrations.then(|| "--migrations".to_owned()),
+            self.links.then(|| "--links".to_owned()),
             self.plant.map(|plant| format!("--plant={plant}")),
             self.recommended.then(|| "--recommended".to_owned()),
             self.twice.then(|| "--twice".to_owned()),

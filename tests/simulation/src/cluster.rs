@@ -33,6 +33,8 @@ pub(crate) enum Role {
 pub(crate) struct Node {
     pub(crate) role: Role,
     pub(crate) machine: Ipv4Addr,
+    /// What the other nodes call the machine.
+    pub(crate) host: String,
     pub(crate) dir: PathBuf,
     quantum_ms: u64,
     pid: Cell<Option<Pid>>,
@@ -46,18 +48,19 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn grpc_address(&self) -> String {
-        format!("{}:9010", self.machine)
+        format!("{}:9010", self.host)
     }
 
     fn main(&self) -> BoxFuture<'static, coffer_stdx::Result<()>> {
-        let (machine, dir, grpc) = (self.machine, self.dir.display(), self.grpc_address());
+        let (machine, host, dir, grpc) =
+            (self.machine, &self.host, self.dir.display(), format!("{}:9010", self.machine));
         let common = format!("trust_network = true\nhttp_listen = '{machine}:8030'");
         match self.role {
             Role::Frontend => {
                 let helper = self.helper.get().map(|helper| format!("{helper}:9010")).unwrap_or_default();
                 let holds = Some(self.dir.with_file_name(JOB_HOLDS)).filter(|dir| dir.exists()).unwrap_or_default();
                 let config = toml::from_str(&format!(
-                    "{common}\nmeta_dir = '{dir}'\nhost = '{machine}'\nmysql_listen = '{machine}:{}'\n\
+                    "{common}\nmeta_dir = '{dir}'\nhost = '{host}'\nmysql_listen = '{machine}:{}'\n\
                      grpc_listen = '{grpc}'\nhelper = '{helper}'\naudit_log = false\n\
                      notification_hosts = ['{}']\nmetadata_key_file = '{}'\njob_hold_dir = '{}'",
                     sql::PORT,
@@ -165,10 +168,20 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// The machines are `10.number.role.n`, with the roles 1 for frontends, 2 for backends and 3 for the broker.
     pub(crate) fn new(name: &'static str, number: u8, root: &Path, quantum_ms: u64) -> Result<Cluster> {
+        Cluster::with_brokers(name, number, root, quantum_ms, 1)
+    }
+
+    pub(crate) fn with_brokers(
+        name: &'static str,
+        number: u8,
+        root: &Path,
+        quantum_ms: u64,
+        brokers: u8,
+    ) -> Result<Cluster> {
         fs::write(root.join(METADATA_KEY), "5e".repeat(32))?;
         fs::set_permissions(root.join(METADATA_KEY), fs::Permissions::from_mode(0o600))?;
         let mut nodes = Vec::new();
-        for (role, subnet, count) in [(Role::Frontend, 1, 3), (Role::Backend, 2, 3), (Role::Broker, 3, 1)] {
+        for (role, subnet, count) in [(Role::Frontend, 1, 3), (Role::Backend, 2, 3), (Role::Broker, 3, brokers)] {
             for host in 1..=count {
                 let machine = Ipv4Addr::new(10, number, subnet, host);
                 let dir = root.join(machine.to_string());
@@ -176,7 +189,17 @@ impl Cluster {
                 // Only Raft has timers that are too short for a coarse quantum.
                 let quantum_ms = if role == Role::Frontend { quantum_ms } else { 4 * quantum_ms };
                 let (pid, stopped, helper, exit) = Default::default();
-                nodes.push(Node { role, machine, dir, quantum_ms, pid, stopped, helper, exit });
+                nodes.push(Node {
+                    role,
+                    machine,
+                    host: machine.to_string(),
+                    dir,
+                    quantum_ms,
+                    pid,
+                    stopped,
+                    helper,
+                    exit,
+                });
             }
         }
         Ok(Cluster { name, nodes })

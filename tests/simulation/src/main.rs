@@ -7,6 +7,7 @@ mod arguments;
 mod checks;
 mod cluster;
 mod faults;
+mod links;
 mod model;
 mod operator;
 mod os;

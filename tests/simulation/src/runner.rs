@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
         return Ok(false);
     }
     // The quotas are those of short seeds.
-    let shortfalls = if arguments.days > 0 || arguments.fail_overs || arguments.migrations {
+    let shortfalls = if arguments.days > 0 || arguments.fail_overs || arguments.migrations || arguments.links {
         Vec::new()
     } else {
         totals.passed.shortfalls()

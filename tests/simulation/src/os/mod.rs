@@ -6,12 +6,13 @@
 pub(crate) mod bucket;
 pub(crate) mod clock;
 pub(crate) mod events;
+pub(crate) mod names;
 pub(crate) mod network;
 pub(crate) mod process;
 pub(crate) mod storage;
 mod threads;
 
-use coffer_stdx::simulation::{self, Connecting, Incoming, Leaked, Simulator};
+use coffer_stdx::simulation::{self, Connecting, Incoming, Leaked, Resolving, Simulator};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -36,6 +37,10 @@ impl Simulator for Os {
 
     fn connect(&self, address: SocketAddr) -> Connecting {
         Box::pin(network::connect(events::running(), address))
+    }
+
+    fn look_up(&self, host: &str) -> Resolving {
+        Box::pin(names::look_up(host.to_owned()))
     }
 
     fn space(&self, _: &Path) -> (u64, u64) {

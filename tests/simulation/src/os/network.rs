@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 
 /// How often a segment is sent again across a cut link.
 const RETRANSMIT_MS: u64 = 200;
+const LARGE_BYTES: usize = 1_300;
 /// Connections that a port queues while its process is frozen.
 const BACKLOG: usize = 1_024;
 
@@ -24,6 +25,10 @@ pub(crate) enum Trouble {
     Cut,
     /// Each segment takes up to this many milliseconds.
     Slow(u64),
+    /// A large segment does not pass, and so blocks its connection.
+    DropsLarge,
+    /// Connections that the first machine opens are cut. Those of the second work.
+    BlocksCalls,
 }
 
 #[derive(Clone)]
@@ -42,13 +47,29 @@ pub(crate) fn set_trouble(from: Ipv4Addr, to: Ipv4Addr, trouble: Option<Trouble>
     };
 }
 
+/// What a link's faults see of a segment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Segment {
+    pub(super) bytes: usize,
+    pub(super) is_from_client: bool,
+}
+
 /// Calls `arrive` when a segment that is sent now reaches `to`.
-pub(super) fn transmit(from: Ipv4Addr, to: Ipv4Addr, arrive: impl FnOnce() + Send + 'static) {
+pub(super) fn transmit(from: Ipv4Addr, to: Ipv4Addr, segment: Segment, arrive: impl FnOnce() + Send + 'static) {
     let trouble = lock(&TROUBLE).get(&(from, to)).copied();
     match trouble {
-        None => events::after(1, arrive),
+        _ if is_lost(from, to, segment) => events::after(RETRANSMIT_MS, move || transmit(from, to, segment, arrive)),
         Some(Trouble::Slow(ms)) => events::after(random::SYSTEM.between(1, ms), arrive),
-        Some(Trouble::Cut) => events::after(RETRANSMIT_MS, move || transmit(from, to, arrive)),
+        _ => events::after(1, arrive),
+    }
+}
+
+fn is_lost(from: Ipv4Addr, to: Ipv4Addr, segment: Segment) -> bool {
+    match lock(&TROUBLE).get(&(from, to)) {
+        None | Some(Trouble::Slow(_)) => false,
+        Some(Trouble::Cut) => true,
+        Some(Trouble::DropsLarge) => segment.bytes > LARGE_BYTES,
+        Some(Trouble::BlocksCalls) => segment.is_from_client,
     }
 }
 
@@ -65,8 +86,11 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<Incoming> {
 pub(super) async fn connect(client: Pid, address: SocketAddr) -> io::Result<Box<dyn Connection>> {
     let SocketAddr::V4(server) = address else { return Err(io::ErrorKind::NetworkUnreachable.into()) };
     let (machine, (sender, answered)) = (*server.ip(), futures::channel::oneshot::channel());
-    transmit(client.machine, machine, move || {
-        transmit(machine, client.machine, move || {
+    if machine == super::names::DEAD_ADDRESS {
+        return std::future::pending().await;
+    }
+    transmit(client.machine, machine, Segment { bytes: 0, is_from_client: true }, move || {
+        transmit(machine, client.machine, Segment { bytes: 0, is_from_client: false }, move || {
             if sender.send(()).is_ok() {
                 events::make_ready(client);
             }
@@ -74,7 +98,7 @@ pub(super) async fn connect(client: Pid, address: SocketAddr) -> io::Result<Box<
     });
     answered.await.map_err(io::Error::other)?;
     let port = lock(&PORTS).get(&address).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
-    let (up, down) = (Pipe::new(client, port.owner), Pipe::new(port.owner, client));
+    let (up, down) = (Pipe::new(client, port.owner, true), Pipe::new(port.owner, client, false));
     let accepted = End { reads: Arc::clone(&up), writes: Arc::clone(&down) };
     let peer = SocketAddr::from((client.machine, 50_000));
     port.queue.try_send((Box::new(accepted), peer)).map_err(|_| io::ErrorKind::ConnectionRefused)?;
@@ -87,6 +111,7 @@ pub(super) async fn connect(client: Pid, address: SocketAddr) -> io::Result<Box<
 struct Pipe {
     writer: Pid,
     reader: Pid,
+    is_from_client: bool,
     state: Mutex<Buffers>,
 }
 
@@ -102,8 +127,8 @@ struct Buffers {
 }
 
 impl Pipe {
-    fn new(writer: Pid, reader: Pid) -> Arc<Pipe> {
-        Arc::new(Pipe { writer, reader, state: Mutex::default() })
+    fn new(writer: Pid, reader: Pid, is_from_client: bool) -> Arc<Pipe> {
+        Arc::new(Pipe { writer, reader, is_from_client, state: Mutex::default() })
     }
 
     fn send(self: &Arc<Pipe>, bytes: &[u8], shut: bool) {
@@ -111,13 +136,22 @@ impl Pipe {
         state.sent.extend_from_slice(bytes);
         state.shut |= shut;
         if !std::mem::replace(&mut state.in_flight, true) {
-            let pipe = Arc::clone(self);
-            transmit(self.writer.machine, self.reader.machine, move || pipe.arrive());
+            Arc::clone(self).transmit(state.sent.len());
         }
     }
 
-    fn arrive(&self) {
+    fn transmit(self: Arc<Pipe>, bytes: usize) {
+        let segment = Segment { bytes, is_from_client: self.is_from_client };
+        transmit(self.writer.machine, self.reader.machine, segment, move || self.arrive(segment));
+    }
+
+    fn arrive(self: Arc<Pipe>, sent: Segment) {
         let mut state = lock(&self.state);
+        let (bytes, lost) = (state.sent.len(), |segment| is_lost(self.writer.machine, self.reader.machine, segment));
+        // Later writes have made it too large.
+        if lost(Segment { bytes, ..sent }) && !lost(sent) {
+            return Arc::clone(&self).transmit(bytes);
+        }
         let segment = std::mem::take(&mut state.sent);
         state.arrived.extend((!segment.is_empty()).then(|| segment.into()));
         (state.in_flight, state.ended) = (false, state.shut);

@@ -4,11 +4,12 @@
 
 use super::bucket::{self, Bucket, at_once};
 use super::events::{self, OUTSIDE, Pid};
-use super::network;
+use super::network::{self, Segment};
 use crate::{lock, random};
 use async_trait::async_trait;
 use bytes::Bytes;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::error::Reason;
+use coffer_stdx::{Error, Result, retry};
 use coffer_store::lock::{LockState, LockSupport, Retention};
 use coffer_store::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, from_bytes};
 use futures::TryStreamExt;
@@ -48,6 +49,17 @@ impl Client {
         path: &str,
         apply: impl FnOnce(&Bucket, &str) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.transfer(path, 0, |_| 0, apply).await
+    }
+
+    /// A request with a body of `bytes`, whose answer has a body of `answer_bytes`.
+    async fn transfer<T: Send + 'static>(
+        &self,
+        path: &str,
+        bytes: usize,
+        answer_bytes: fn(&T) -> usize,
+        apply: impl FnOnce(&Bucket, &str) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let (bucket, owner, path, (sender, answer)) =
             (Arc::clone(&self.bucket), self.owner, path.to_owned(), oneshot::channel());
         let (faults, random) = (lock(&bucket.faults).clone(), &random::SYSTEM);
@@ -58,16 +70,20 @@ impl Client {
                 (false, true) => apply(&bucket, &path).and(Err(Error::unavailable(format!("{path}: no answer")))),
                 (false, false) => apply(&bucket, &path),
             };
-            network::transmit(OUTSIDE.machine, owner.machine, move || {
+            let answer = Segment { bytes: result.as_ref().map_or(0, answer_bytes), is_from_client: false };
+            network::transmit(OUTSIDE.machine, owner.machine, answer, move || {
                 if sender.send(result).is_ok() {
                     events::make_ready(owner);
                 }
             });
         };
-        network::transmit(owner.machine, OUTSIDE.machine, move || events::after(delay_ms, serve));
-        match tokio::time::timeout(std::time::Duration::from_millis(TIMEOUT_MS), answer).await {
+        network::transmit(owner.machine, OUTSIDE.machine, Segment { bytes, is_from_client: true }, move || {
+            events::after(delay_ms, serve)
+        });
+        match tokio::time::timeout(retry::time_limit(std::time::Duration::from_millis(TIMEOUT_MS)), answer).await {
             Ok(answer) => answer.expect("every request is answered"),
-            Err(_) => Err(Error::timeout(format!("s3://{} did not answer", self.bucket.name))),
+            Err(_) => Err(Error::timeout(format!("s3://{} did not answer", self.bucket.name))
+                .with_reason(Reason::TransferStalled)),
         }
     }
 }
@@ -76,11 +92,11 @@ impl Client {
 impl Store for Client {
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let (bytes, by) = (body.try_collect::<Vec<Bytes>>().await?.concat(), self.writer(path));
-        self.request(path, move |bucket, path| bucket.put(path, bytes.into(), options, by)).await
+        self.transfer(path, bytes.len(), |_| 0, move |bucket, path| bucket.put(path, bytes.into(), options, by)).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        self.request(path, move |bucket, path| bucket.get(path, range).map(from_bytes)).await
+        self.transfer(path, 0, Vec::len, move |bucket, path| bucket.get(path, range)).await.map(from_bytes)
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {

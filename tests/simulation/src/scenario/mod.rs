@@ -44,6 +44,9 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let day = random.one_of([0, 31, 59, random.between(0, 364)]);
     clock::begin_at(NEW_YEAR_MS + day * DAY_MS - random.between(5_000, 60_000));
     trace::note(format_args!("it is {}", clock::true_date()));
+    if arguments.links {
+        return Box::pin(crate::links::run(root, seed)).await;
+    }
     let world = World::new(root, days > 0, &random)?;
     if arguments.fail_overs {
         return fail_over(&world, if seed.is_multiple_of(2) { LeaderFault::Frozen } else { LeaderFault::CutOff }).await;
