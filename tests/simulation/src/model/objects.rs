@@ -14,7 +14,7 @@ pub(crate) struct Object {
     pub(crate) record: Option<Record>,
     pub(crate) written_ms: u64,
     pub(crate) removed_ms: Option<u64>,
-    /// Of the current version.
+    /// Of the current version, or of an intact one with the same content below it.
     pub(crate) locked_until_ms: u64,
 }
 
@@ -57,7 +57,12 @@ impl Model {
                 self.verified_ms.entry((repository, label)).or_insert(at_ms);
             }
         }
-        let object = Object { content, record, written_ms: at_ms, ..Object::default() };
+        // A delayed request can store the same bytes again. The locked version still has them.
+        let is_intact = self.damage_in(repository, at_ms).all(|damage| damage.path != path);
+        let same =
+            self.object(repository, path).filter(|old| is_intact && old.removed_ms.is_none() && old.content == content);
+        let locked_until_ms = same.map_or(0, |old| old.locked_until_ms);
+        let object = Object { content, record, written_ms: at_ms, removed_ms: None, locked_until_ms };
         self.objects.entry(repository).or_default().insert(path.to_owned(), object);
         self.end_damage(repository, path, at_ms);
         self.observe_snapshot(repository, path, true, at_ms);
