@@ -286,7 +286,7 @@ tests:
       - { eval_time: 2m, alertname: CofferLinkFailing, exp_alerts: [] }
       - eval_time: 3m
         alertname: CofferLinkFailing
-        exp_alerts:
+        exp_alerts: &LinkFailing
           - exp_labels: { job: coffer, severity: warning, from: "backend be1:9050", to: "broker br1:8000" }
             exp_annotations:
               summary: The link from backend be1:9050 to broker br1:8000 fails

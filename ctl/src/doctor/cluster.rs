@@ -113,6 +113,12 @@ fn backend(row: &Row, shown: &ClusterStatus) -> Vec<Finding> {
         let found = format!("down, with {} replicas: {}", row.get("TabletNum"), row.get("ErrMsg"));
         let advice = "run systemctl status coffer-be on its host; if it is permanently lost, run ALTER SYSTEM DROPP \
                       BACKEND";
+        let are_all_down = shown.backends.len() > 1 && !shown.backends.iter().any(|row| is_true(row.get("Alive")));
+        let advice = if are_all_down {
+            "no backend answers; check the network with SHOW PROC \"/links\", and run systemctl status coffer-be"
+        } else {
+            advice
+        };
         let cut_off = links::cut_off(&shown.links, &about, &at(row, "HeartbeatPort"));
         return vec![cut_off.unwrap_or_else(|| Finding::problem("nodes", &about, found, advice))];
     }

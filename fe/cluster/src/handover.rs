@@ -193,13 +193,23 @@ impl Handover {
         }
         let survey = self.survey(self.all_peers()).await;
         let rested = survey.best(|id| wanted.is_none() && id != own && !handover::is_resting(&self.meta, id));
-        let best = rested.or_else(|| survey.best(|id| id != own && wanted.is_none_or(|wanted| wanted == id)));
-        let (_, successor) = best.ok_or_else(|| {
+        let is_worse = |address: &str| {
+            choice::is_clearly_better(&survey.nodes, &survey.faults, &self.backends.own_address(), address)
+        };
+        let best = rested
+            .filter(|(address, _)| !is_worse(address))
+            .or_else(|| survey.best(|id| id != own && wanted.is_none_or(|wanted| wanted == id)));
+        let (address, successor) = best.ok_or_else(|| {
             Error::conflict(format!(
                 "{} a running voter of this release that reaches a majority; see SHOW FRONTENDS and SHOW PROC \"/links\"",
                 if wanted.is_some() { "that frontend is not" } else { "no other frontend is" }
             ))
         })?;
+        if is_worse(address) {
+            return Err(Error::conflict(format!(
+                "frontend {address} reaches clearly fewer nodes than the leader; repair what SHOW PROC \"/links\" lists"
+            )));
+        }
         self.hand_over(successor).await.map(|()| successor)
     }
 }

@@ -146,6 +146,9 @@ impl leader_server::Leader for Service {
         if self.context.meta.leader() != Leader::Here {
             return Err(to_status(&Error::not_leader("this frontend does not lead")));
         }
+        // A new leader would otherwise report that no backend is alive.
+        let all: Vec<BackendId> = self.context.meta.view(|state| state.backends.keys().copied().collect());
+        self.context.backends.acquainted(&all, limits::STATUS_TIMEOUT / 2).await;
         let mut alive = self.context.backends.addresses();
         alive.retain(|backend| self.context.backends.alive(BackendId(backend.backend_id)));
         Ok(super::hints::reply(alive, &self.context.backends.poor_coordinators()))

@@ -5,6 +5,7 @@ use coffer_proto::ids::BackendId;
 use coffer_proto::links;
 use coffer_proto::v1::BackendAddress;
 use coffer_stdx::net::{Socket, names};
+use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, Result};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,6 +14,8 @@ use tokio::time::timeout;
 
 /// How long a backend may take to accept a connection before the next one is tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// For a moment after a change of the leader, no frontend knows of a live backend.
+const NEW_LEADER_WAIT: Policy = Policy { attempts: 16, first_ms: 50, max_ms: 250 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Port {
@@ -25,14 +28,13 @@ pub(crate) enum Port {
 impl Loads {
     /// Picks a backend round-robin whose `port` accepts connections now. Fails with Unavailable if none responds.
     pub(crate) async fn reachable_backend(&self, port: Port) -> Result<BackendAddress> {
-        let backends = self.coordinators(&[])?;
+        let backends = NEW_LEADER_WAIT.run(|| async { self.coordinators(&[]) }).await?;
         // The client has links of its own, so a follower that is cut off from the backends takes the leader's word.
-        let is_cut_off = |backend: &BackendAddress| {
-            links::fault(&backend.grpc).is_some_and(|fault| fault.cause != links::Cause::Refused)
-        };
-        match backends.first() {
-            Some(first) if port == Port::Http && backends.iter().all(is_cut_off) => Ok(first.clone()),
-            _ => first_reachable(backends, port).await,
+        let vouched =
+            backends.first().filter(|first| port == Port::Http && self.shared.backends.relay_to(&first.grpc).is_some());
+        match vouched.cloned() {
+            Some(first) if backends.iter().all(|backend| links::fault(&backend.grpc).is_some()) => Ok(first),
+            vouched => first_reachable(backends, port).await.or_else(|error| vouched.ok_or(error)),
         }
     }
 

@@ -129,9 +129,10 @@ impl StalledBackends {
 mod tests {
     use super::*;
 
+    const B: BackendId = BackendId(1);
+
     #[test]
     fn a_backend_is_avoided_for_a_while_when_all_its_tries_stored_nothing() {
-        const B: BackendId = BackendId(1);
         let error = Error::unavailable("refused");
         let mut stalled = StalledBackends::default();
         // Two failures far apart are not a stall: the backend may have been down in between.

@@ -10,7 +10,7 @@ use coffer_fe_cluster::links::RELAY_TO;
 use coffer_proto::channel::{Channels, MAX_MESSAGE_BYTES, connect_scans};
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_proto::links;
-use coffer_proto::status::{from_status, is_refused, is_transport, is_unsent};
+use coffer_proto::status::{from_status, is_transport, is_unsent};
 use coffer_proto::v1::{ScanFacts, ScanTicket};
 use coffer_stdx::net::names;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -205,7 +205,7 @@ impl Flight {
             self.channels.renew(&hop);
             reply = through(&hop)?.await;
         }
-        if reply.as_ref().is_err_and(|status| is_transport(status) && !is_refused(status))
+        if reply.as_ref().is_err_and(is_transport)
             && hop == address
             && let Some(detour) = self.health.detour(address)
         {

@@ -2,6 +2,7 @@
 
 use super::members::at;
 use anyhow::Context;
+use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Node, Outcome};
 use std::cell::Cell;
 
@@ -10,7 +11,7 @@ fn transfer_to(node: &Node) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leadership_moves_as_asked_and_no_insert_fails() -> Outcome {
+async fn the_leadership_moves_as_asked_and_no_load_fails() -> Outcome {
     let cluster = Cluster::builder().frontends(3).backends(1).brokers(0).start().await?;
     let (mut sql, is_over) = (cluster.sql(), Cell::new(false));
     sql.run("CREATE DATABASE d").await?;
@@ -19,7 +20,10 @@ async fn the_leadership_moves_as_asked_and_no_insert_fails() -> Outcome {
         let mut rows = 0;
         while !is_over.get() {
             sql.run("INSERT INTO d.t VALUES (1)").await?;
-            rows += 1;
+            for frontend in cluster.of("fe-") {
+                StreamLoad::new(frontend, "d", "t").must_succeed("1").await?;
+            }
+            rows += 4;
         }
         anyhow::Ok(rows)
     };
