@@ -4,6 +4,7 @@
 //! which apply even to running tasks. The cluster id and term are persisted before a Hello takes effect, so even across
 //! restarts a backend never serves two clusters or obeys an older leader.
 
+use crate::identity::Identity;
 use crate::limits::FRONTEND_CALL_TIMEOUT;
 use crate::sync;
 use crate::tablet::TabletStore;
@@ -14,11 +15,13 @@ use coffer_stdx::{Error, Result};
 use coffer_store::rate::Limits;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, RwLock};
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 
 #[derive(Debug)]
 pub struct Cluster {
     store: Arc<TabletStore>,
+    pub(crate) identity: Identity,
     hello_lock: Mutex<()>,
     state: RwLock<State>,
     channels: Mutex<HashMap<String, Channel>>,
@@ -47,6 +50,7 @@ impl Cluster {
     pub fn new(store: Arc<TabletStore>) -> Result<Arc<Cluster>> {
         let state = State { term: store.leader_term()?, leader: None };
         Ok(Arc::new(Cluster {
+            identity: Identity::load(&store)?,
             store,
             hello_lock: Mutex::default(),
             state: RwLock::new(state),
@@ -63,6 +67,20 @@ impl Cluster {
     /// Accepts a leader's Hello. `Conflict` for a foreign cluster, `NotLeader` for an older term. Blocking.
     pub fn greet(&self, hello: &v1::Hello) -> Result<()> {
         let _one_at_a_time = sync::lock(&self.hello_lock);
+        self.apply(hello)
+    }
+
+    /// Like [`Cluster::greet`], for the first Hello of the control stream whose metadata is `call`.
+    pub(crate) fn greet_first(&self, hello: &v1::Hello, call: &MetadataMap) -> Result<()> {
+        let _one_at_a_time = sync::lock(&self.hello_lock);
+        self.check_leader(&hello.cluster_id, hello.term)?;
+        self.identity.check(call)?;
+        self.apply(hello)?;
+        self.identity.adopt(&self.store, call);
+        Ok(())
+    }
+
+    fn apply(&self, hello: &v1::Hello) -> Result<()> {
         if hello.cluster_id.is_empty() || hello.heartbeat_ms == 0 {
             return Err(Error::invalid("Hello without a cluster id or a heartbeat interval"));
         }
@@ -154,6 +172,11 @@ impl Cluster {
     fn history(&self) -> Result<HistoryClient<Channel>> {
         Ok(HistoryClient::new(self.channel(&self.leader()?.frontend)?)
             .max_decoding_message_size(channel::MAX_MESSAGE_BYTES))
+    }
+
+    /// Makes the next call to `address` resolve its name and connect again.
+    pub(crate) fn close_channel(&self, address: &str) {
+        sync::lock(&self.channels).remove(address);
     }
 
     /// The channel to an address, opened on first use.

@@ -11,6 +11,7 @@ pub mod compact;
 mod compat;
 pub mod config;
 pub mod http;
+mod identity;
 pub mod limits;
 pub mod load;
 pub mod metrics;

@@ -3,6 +3,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
+pub mod addressee;
 pub mod authority;
 pub mod bulk;
 pub mod channel;

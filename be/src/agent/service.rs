@@ -62,8 +62,9 @@ impl AgentService {
 
     async fn open(
         &self,
-        mut down: Streaming<v1::LeaderMessage>,
+        request: Request<Streaming<v1::LeaderMessage>>,
     ) -> Result<ReceiverStream<Result<v1::BackendMessage, Status>>> {
+        let (call, _, mut down) = request.into_parts();
         let first = down.message().await.map_err(|error| status::from_status(&error, "leading frontend"))?;
         let Some(leader_message::Kind::Hello(hello)) = first.and_then(|message| message.kind) else {
             return Err(Error::invalid("the first message of a control stream must be Hello"));
@@ -72,7 +73,7 @@ impl AgentService {
         let (heartbeat_ms, term, frontend) = (hello.heartbeat_ms, hello.term, hello.frontend.clone());
         let process = self.shared.process.clone();
         let registered = blocking(move || {
-            cluster.greet(&hello)?;
+            cluster.greet_first(&hello, &call)?;
             report::registered(&process, &store)
         })
         .await?;
@@ -110,11 +111,11 @@ impl Agent for AgentService {
         &self,
         request: Request<Streaming<v1::LeaderMessage>>,
     ) -> Result<Response<Self::ControlStream>, Status> {
-        match self.open(request.into_inner()).await {
+        match self.open(request).await {
             Ok(stream) => Ok(Response::new(stream)),
             Err(error) => {
                 tracing::warn!(%error, "control stream refused");
-                Err(status::to_status(&error))
+                Err(self.shared.cluster.identity.refusal(&error))
             }
         }
     }

@@ -27,7 +27,9 @@ impl TabletsService {
         TabletsService { deps }
     }
 
-    async fn write_all(&self, mut stream: Streaming<v1::WriteMessage>) -> Result<v1::WriteReply> {
+    async fn write_all(&self, request: Request<Streaming<v1::WriteMessage>>) -> Result<v1::WriteReply> {
+        self.deps.cluster.identity.check(request.metadata())?;
+        let mut stream = request.into_inner();
         let first = message(stream.message().await)?.and_then(|message| message.kind);
         let Some(write_message::Kind::Open(open)) = first else {
             return Err(Error::invalid("the first message of a write must open it"));
@@ -112,10 +114,10 @@ impl Tablets for TabletsService {
     }
 
     async fn write(&self, request: Request<Streaming<v1::WriteMessage>>) -> Result<Response<v1::WriteReply>, Status> {
-        let reply = self.write_all(request.into_inner()).await;
+        let reply = self.write_all(request).await;
         reply.map(Response::new).map_err(|error| {
             tracing::warn!(%error, "rows of a load were not taken");
-            status::to_status(&error)
+            self.deps.cluster.identity.refusal(&error)
         })
     }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::v1::tablets_client::TabletsClient;
 use coffer_proto::v1::{self, write_message};
-use coffer_proto::{links, status};
+use coffer_proto::{addressee, links, status};
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use std::sync::{Arc, OnceLock};
@@ -217,7 +217,14 @@ async fn send(
         }
     });
     let mut client = TabletsClient::new(deps.cluster.channel(address)?).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let written = links::guard(address, links::PATIENCE, client.write(tokio_stream::once(open).chain(batches))).await;
+    let request = addressee::request_for(address, tokio_stream::once(open).chain(batches));
+    let written = links::guard(address, links::PATIENCE, client.write(request)).await;
+    if written
+        .as_ref()
+        .is_err_and(|refusal| addressee::REACHED.get(refusal.metadata()).is_some_and(|other| other != address))
+    {
+        deps.cluster.close_channel(address);
+    }
     // An encoding failure aborted the load on the backend; report it as the cause.
     if let Ok(error) = failure.try_recv() {
         return Err(error);

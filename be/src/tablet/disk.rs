@@ -245,6 +245,17 @@ impl Disk {
         fsx::write_durably(&self.layout.cluster_id(), cluster_id.as_bytes())
     }
 
+    pub(crate) fn backend_address(&self) -> Result<Option<String>> {
+        Ok(read_text(&self.layout.backend_address())?.filter(|address| !address.is_empty()))
+    }
+
+    pub(crate) fn set_backend_address(&self, address: &str) -> Result<()> {
+        if self.backend_address()?.as_deref() == Some(address) {
+            return Ok(());
+        }
+        fsx::write_durably(&self.layout.backend_address(), address.as_bytes())
+    }
+
     /// The highest leader term stored in this directory; 0 if there is none.
     pub(crate) fn leader_term(&self) -> Result<u64> {
         read_number(&self.layout.leader_term())

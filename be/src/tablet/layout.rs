@@ -4,6 +4,7 @@
 //! <data dir>/
 //!   lock                              held while a process uses the directory
 //!   cluster_id                        the cluster this directory belongs to
+//!   backend_address                   "host:port" of this backend in the catalog
 //!   leader_term                       the highest term of a leader seen here
 //!   epoch                             the recovery epoch that its tablets were reconciled with; absent before the first
 //!   data/<tablet>/meta                the tablet's definition and file list
@@ -53,6 +54,10 @@ impl DirLayout {
 
     pub fn leader_term(&self) -> PathBuf {
         self.root.join("leader_term")
+    }
+
+    pub(crate) fn backend_address(&self) -> PathBuf {
+        self.root.join("backend_address")
     }
 
     pub(crate) fn epoch(&self) -> PathBuf {

@@ -192,3 +192,25 @@ async fn the_only_replicas_are_found_again_when_their_backend_is_added_again() -
     load(&cluster, "one", 1).await?;
     until_equal(&cluster, "d.one", 2).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backend_takes_the_place_of_another_only_after_its_own_address_was_dropped() -> Outcome {
+    let cluster = Cluster::builder().backends(2).brokers(0).start().await?;
+    create_and_load(&cluster, &[("two", 2)]).await?;
+    // The address of the second backend now leads to the data of the first.
+    let (first, second) = (cluster.node("be-1"), cluster.node("be-2"));
+    first.kill();
+    second.kill();
+    std::fs::remove_dir_all(&second.data)?;
+    std::fs::rename(&first.data, &second.data)?;
+    second.start()?;
+    eventually("the refusal", TIMEOUT, || async {
+        let rows = cluster.sql().query("SHOW BACKENDS").await?;
+        let cause = format!("has reached backend {}", first.grpc);
+        ensure!(rows.iter().any(|row| row.get("Alive") == "false" && row.get("ErrMsg").contains(&cause)), "{rows:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.sql().run(&format!("ALTER SYSTEM DROPP BACKEND '{}'", first.grpc)).await?;
+    until_equal(&cluster, "d.two", 1).await
+}

@@ -14,7 +14,7 @@ use coffer_proto::ids::{BackendId, TransactionId};
 use coffer_proto::links::{self, Cause, Faults};
 use coffer_proto::v1::agent_client::AgentClient;
 use coffer_proto::v1::{self, backend_message, leader_message};
-use coffer_proto::{channel, status};
+use coffer_proto::{addressee, channel, status};
 use coffer_stdx::retry::Policy;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, Result};
@@ -146,6 +146,7 @@ impl Links {
         let link = Link {
             id: backend.id,
             address: backend.address(),
+            reached: None,
             hub: Arc::clone(&self.hub),
             meta: meta.clone(),
             admission: Arc::clone(&self.admission),
@@ -159,6 +160,8 @@ impl Links {
 struct Link {
     id: BackendId,
     address: String,
+    /// The identity of the backend that refused the last attempt.
+    reached: Option<String>,
     hub: Arc<Hub>,
     meta: Meta,
     admission: Arc<Admission>,
@@ -224,8 +227,15 @@ impl Link {
         let peer = self.peer();
         let silent =
             || Error::unavailable(format!("{peer}: no answer to Hello within {} s", REGISTER_TIMEOUT.as_secs()));
+        let mut request = addressee::request_for(&self.address, ReceiverStream::new(receiver));
+        let is_listed =
+            |address: &str| self.meta.view(|state| state.backends.values().any(|one| one.address() == address));
+        if let Some(dropped) = self.reached.take().filter(|address| !is_listed(address)) {
+            addressee::DROPPED.set(request.metadata_mut(), &dropped);
+        }
         let opening = async {
-            let response = client.control(ReceiverStream::new(receiver)).await;
+            let response = client.control(request).await;
+            self.reached = response.as_ref().err().and_then(|refusal| addressee::REACHED.get(refusal.metadata()));
             let mut up = response.map_err(|error| status::from_status(&error, &peer))?.into_inner();
             let first = next(&mut up, &peer).await?;
             Ok::<_, Error>((up, first))
