@@ -13,8 +13,8 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// Outlasts a transfer of the leadership.
-const BEGIN_RETRY: Policy = Policy { attempts: 9, first_ms: 100, max_ms: 1_000 };
+/// Lasts at least 11 s, which is longer than the slowest transfer of the leadership.
+const BEGIN_RETRY: Policy = Policy { attempts: 26, first_ms: 100, max_ms: 1_000 };
 /// The retry policy for a commit: about a minute, enough to outlast a leader election, which takes seconds.
 const COMMIT_RETRY: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
 /// Few retries suffice: if the abort is lost, the leader sees from heartbeats that the load has ended, and aborts it.
@@ -66,8 +66,8 @@ pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
 
 /// Ask the leader to check the user's credentials and privilege for the request.
 pub async fn login(cluster: &Cluster, request: &v1::CheckLoginRequest) -> Result<()> {
-    Policy::CALL
-        .run(|| async {
+    BEGIN_RETRY
+        .run_within(FRONTEND_CALL_TIMEOUT * 5, || async {
             let (mut client, address) = client(cluster)?;
             answer(&address, FRONTEND_CALL_TIMEOUT, client.check_login(request.clone())).await.map(|_| ())
         })
