@@ -1,7 +1,7 @@
 //! An explicit `continuous_retention`, and EXPLAIN BACKUP SCHEDULE.
 
 use crate::incremental_support::{Database, Site, TIMEOUT};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use coffer_tests::{Outcome, eventually};
 
 const PROMISE: &str = "'continuous' = '1 SECOND', 'continuous_retention' = '7 DAY', 'keep_last' = '1'";
@@ -262,10 +262,14 @@ async fn after_the_loss_of_the_newest_segment_a_restore_advises_the_time_of_its_
     start(&mut db, "'continuous' = '1 SECOND', 'continuous_retention' = '7 DAY'").await?;
     let earlier = db.files("archive");
     run(&mut db).await?;
-    let first_record =
-        db.files("archive").into_iter().find(|path| path.ends_with("0000000000") && !earlier.contains(path));
+    // The new segment has no changes yet, so the lag is 0 before its first record is stored.
+    let first_record = eventually("the new segment", TIMEOUT, || async {
+        let mut new = db.files("archive").into_iter().filter(|path| !earlier.contains(path));
+        new.find(|path| path.ends_with("0000000000")).context("no first record")
+    })
+    .await?;
     db.run("DROP BACKUP SCHEDULE d").await?;
-    std::fs::remove_dir_all(first_record.unwrap().ancestors().nth(2).unwrap())?;
+    std::fs::remove_dir_all(first_record.ancestors().nth(2).unwrap())?;
     let (mut sql, restore) = (db.sql(), "RESTORE DATABASE d AS advised FROM d");
     let refusal = sql.error(restore).await?.to_string();
     let time = refusal.split("AS OF \"").nth(1).and_then(|rest| rest.split('"').next()).expect(&refusal);
