@@ -28,6 +28,8 @@ use std::process::ExitCode;
 
 /// Maximum number of tables whose replicas are inspected; each takes three statements.
 const MAX_TABLES: usize = 500;
+/// The error numbers for a syntax error, an unsupported statement, and an unknown database or table.
+const UNKNOWN_STATEMENT_OR_OBJECT: [u16; 5] = [1064, 1235, 1049, 1051, 1146];
 
 pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     let mut findings = local::check_machine(&args.config_dir);
@@ -68,7 +70,8 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
     let authority = login.ca.as_deref().map(|ca| Authority::with_client_certificate(ca, shown)).transpose()?;
     let certificates = authority.map(|authority| Certificates { authority, own: own.is_some() });
     let mut session = Session::new(login);
-    let shown = match gather(&mut session).await {
+    let mut skipped = Vec::new();
+    let shown = match gather(&mut session, &mut skipped).await {
         Ok(shown) => shown,
         Err(error) if error.kind() == coffer_stdx::ErrorKind::Invalid => return Err(error),
         Err(error) => {
@@ -86,12 +89,12 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
         }
     };
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
+    findings.append(&mut skipped);
     findings.extend(check_backups(&mut session).await);
-    // Ignore errors, so that the other checks still run if the account may not run these statements.
-    let notifications = session.query("SHOW NOTIFICATIONS").await.unwrap_or_default();
+    let notifications = optional(&mut session, "SHOW NOTIFICATIONS", &mut findings).await;
     findings.extend(notifications.iter().filter_map(backups::notification));
-    let grants = session.query("SHOW ALL GRANTS").await.unwrap_or_default();
-    let config = session.query("ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"").await.unwrap_or_default();
+    let grants = optional(&mut session, "SHOW ALL GRANTS", &mut findings).await;
+    let config = optional(&mut session, "ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"", &mut findings).await;
     findings.extend(accounts::judge(&grants, &config));
     let ports = ports(&shown);
     let here = membership::local_ports(ports.iter().map(|port| port.address.as_str()));
@@ -111,7 +114,23 @@ async fn check_backups(session: &mut Session) -> Vec<Finding> {
     }
 }
 
-async fn gather(session: &mut Session) -> Result<ClusterStatus> {
+/// The rows of a statement whose failure should not stop the other checks. A failure is added to `skipped`.
+async fn optional(session: &mut Session, statement: &str, skipped: &mut Vec<Finding>) -> Vec<Row> {
+    session
+        .query(statement)
+        .await
+        .inspect_err(|error| skipped.extend(not_checked(statement, error)))
+        .unwrap_or_default()
+}
+
+/// `None` if there is nothing to check, because the frontend is too old for the statement, or the object has been dropped.
+fn not_checked(subject: &str, error: &Error) -> Option<Finding> {
+    let is_absent = UNKNOWN_STATEMENT_OR_OBJECT.contains(&error.number()) || error.message().contains("Proc path '");
+    let advice = "run doctor again, as a user with ADMIN_PRIV";
+    (!is_absent).then(|| Finding::warning("nodes", subject, format!("not checked: {}", error.message()), advice))
+}
+
+async fn gather(session: &mut Session, skipped: &mut Vec<Finding>) -> Result<ClusterStatus> {
     let mut shown = ClusterStatus {
         frontends: session.query("SHOW FRONTENDS").await?,
         backends: session.query("SHOW BACKENDS").await?,
@@ -120,15 +139,13 @@ async fn gather(session: &mut Session) -> Result<ClusterStatus> {
         ..ClusterStatus::default()
     };
     for id in shown.backends.iter().filter(|row| !row.get("ErrMsg").is_empty()).map(|row| row.get("BackendId")) {
-        // Ignore an error: the backend may have been dropped in the meantime.
-        let disks = session.query(&format!("SHOW PROC \"/backends/{id}\"")).await.unwrap_or_default();
+        let disks = optional(session, &format!("SHOW PROC \"/backends/{id}\""), skipped).await;
         if disks.iter().any(|disk| disk.get("State") == "OFFLINE") {
             shown.with_offline_disk.insert(id.to_owned());
         }
     }
-    // Ignore an error, because older frontends do not support these SHOW PROC paths.
-    shown.links = session.query("SHOW PROC \"/links\"").await.unwrap_or_default();
-    let health = session.query("SHOW PROC \"/cluster_health/tablet_health\"").await.unwrap_or_default();
+    shown.links = optional(session, "SHOW PROC \"/links\"", skipped).await;
+    let health = optional(session, "SHOW PROC \"/cluster_health/tablet_health\"", skipped).await;
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();
     let system = ["information_schema", "mysql"];
     for database in session.query("SHOW DATABASES").await? {
@@ -136,14 +153,17 @@ async fn gather(session: &mut Session) -> Result<ClusterStatus> {
         if system.contains(&database.as_str()) {
             continue;
         }
-        // Skip a database that was dropped in the meantime.
-        let Ok(tables) = session.query(&format!("SHOW TABLES FROM `{database}`")).await else { continue };
-        for table in tables {
+        for table in optional(session, &format!("SHOW TABLES FROM `{database}`"), skipped).await {
             let table = table.cells().first().and_then(|(_, name)| name.clone()).unwrap_or_default();
             if shown.tables.len() >= MAX_TABLES {
                 shown.tables_left_out += 1;
-            } else if let Ok(seen) = inspect_table(session, &database, &table).await {
-                shown.tables.push(seen);
+                continue;
+            }
+            match inspect_table(session, &database, &table).await {
+                Ok(seen) => shown.tables.push(seen),
+                Err(error) if error.kind().is_transient() => return Err(error),
+                // A view has no partitions, and the account may see a table that it may not inspect.
+                Err(_) => {}
             }
         }
     }
@@ -213,5 +233,13 @@ mod tests {
                 "broker k:5 gRPC k:5",
             ]
         );
+    }
+
+    #[test]
+    fn a_failed_statement_is_reported_unless_there_is_nothing_to_check() {
+        let is_reported = |error: Error| not_checked("links", &error).is_some();
+        assert!(is_reported(Error::timeout("no answer")) && is_reported(Error::denied("Access denied").numbered(1227)));
+        assert!(!is_reported(Error::invalid("Proc path '/links' doesn't exist")));
+        assert!(!is_reported(Error::invalid("syntax error").numbered(1064)));
     }
 }
