@@ -57,7 +57,7 @@ pub use compat::*;
 pub use session::TransactionStep;
 pub use walk::walk;
 
-use ast::{AnyStatement, Statement, TableStatement};
+use ast::{AnyStatement, BackupStatement, Statement, TableStatement};
 use coffer_fe_meta::error::{Error, Result, number, syntax};
 use cursor::Cursor;
 use sqlparser::tokenizer::{Token, Tokenizer};
@@ -85,7 +85,12 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
         } else if cursor.is("SET") {
             session::set_as_written(cursor).map(AnyStatement::Base)
         } else {
-            dispatch(cursor).map(AnyStatement::Base)
+            Ok(match dispatch(cursor)? {
+                Statement::Backup(BackupStatement::DropSnapshot(drop)) if cursor.eat_all(&["WITHOUT", "PRUNE"]) => {
+                    AnyStatement::ExpireSnapshot(drop)
+                }
+                statement => AnyStatement::Base(statement),
+            })
         }
     })
 }

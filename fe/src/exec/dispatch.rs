@@ -69,6 +69,7 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::DismissMisdated { repository, label, .. } => {
                 recovery_points::dismiss_misdated(context, &repository, label.as_deref()).await
             }
+            AnyStatement::ExpireSnapshot(drop) => backup::expire_snapshot(context, drop).await,
             AnyStatement::TransferLeader { to, .. } => {
                 cluster::frontends::transfer_leader(context, to.as_deref()).await
             }

@@ -25,6 +25,8 @@ pub struct DropPlan {
     pub unfinished: Vec<SnapshotId>,
     /// Whether the targets are unfinished backups too.
     pub are_unfinished: bool,
+    /// Whether the objects are left to a prune, which saves reading the whole repository.
+    pub leaves_objects: bool,
 }
 
 /// The cluster or tool that runs a drop.
@@ -77,12 +79,12 @@ impl Repository {
         let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
         for id in &plan.targets {
             let given =
-                by.logged(id, summaries.iter().find(|one| one.id == *id), self.drop_one(id, by).boxed()).await?;
-            unexplained.extend(given.is_empty().then_some(id));
+                by.logged(id, summaries.iter().find(|one| one.id == *id), self.drop_one(id, plan, by).boxed()).await?;
+            unexplained.extend((given.is_empty() && !plan.leaves_objects).then_some(id));
             warnings.extend(given);
         }
         for id in &plan.unfinished {
-            match self.drop_one(id, by).boxed().await {
+            match self.drop_one(id, plan, by).boxed().await {
                 Err(error) if error.kind() == ErrorKind::Conflict => {
                     tracing::info!(snapshot = %id, %error, "an unfinished backup stays in its repository");
                 }
@@ -108,8 +110,12 @@ impl Repository {
         Ok(warnings)
     }
 
-    async fn drop_one(&self, id: &SnapshotId, by: &dyn Dropper) -> Result<Vec<String>> {
-        let removed = self.drop_snapshot(id, &by.remover(), &|| by.check_unused(id)).await;
+    async fn drop_one(&self, id: &SnapshotId, plan: &DropPlan, by: &dyn Dropper) -> Result<Vec<String>> {
+        let (remover, in_use) = (by.remover(), || by.check_unused(id));
+        let removed = match plan.leaves_objects {
+            true => self.expire_snapshot(id, &remover, &in_use).boxed().await.map(|()| Default::default()),
+            false => self.drop_snapshot(id, &remover, &in_use).await,
+        };
         // The snapshot was dropped concurrently.
         if removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             return Ok(Vec::new());
@@ -166,6 +172,7 @@ mod tests {
             targets: ids(meant),
             unfinished: ids(unfinished),
             are_unfinished: meant == [old],
+            leaves_objects: false,
         };
         assert_eq!(DropPlan::of(&all, None).unwrap(), chosen(&[new], &[old]));
         assert_eq!(DropPlan::of(&all[..1], None).unwrap(), chosen(&[old], &[]));

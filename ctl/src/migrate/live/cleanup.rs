@@ -1,21 +1,28 @@
 //! Removes the snapshots of a live migration's earlier backup-and-restore passes from the repository.
+//!
+//! Freeing space reads the whole repository. So the databases only queue their labels, and one sweep serves them all.
 
-use super::link::Link;
+use super::link::{Link, TOO_OLD};
 use super::marks::{MIGRATION, Obstacle};
 use super::periodic::Periodic;
-use crate::migrate::command::Command;
+use crate::migrate::command::{Command, in_parallel};
 use crate::migrate::database::{Properties, STANDBY_SNAPSHOT, get};
 use crate::screen;
 use crate::sql::Row;
 use coffer_proto::messages::NO_INFO_FILE;
 use coffer_stdx::Result;
+use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
+use tokio::time::{Instant, sleep};
 
-/// How often the whole repository is listed and pruned. In between, each database drops the labels that it knows.
+/// How often the whole repository is listed and pruned. In between, each database queues the labels that it knows.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 const MAX_KNOWN_LABELS: usize = 1_000;
+const MAX_QUEUED_LABELS: usize = 100_000;
+/// The pause after a sweep, as a multiple of the time that it took to free the space.
+const PAUSE_FACTOR: u32 = 10;
 
 /// A failure is only a warning, because the next listing finds what was left.
 pub(super) struct Sweeper {
@@ -23,6 +30,9 @@ pub(super) struct Sweeper {
     prunes: Periodic,
     /// The labels of the last listing that no database has taken for its own yet.
     listed: Mutex<BTreeSet<String>>,
+    /// The labels that the next sweep drops.
+    queued: Mutex<BTreeSet<String>>,
+    has_work: Notify,
 }
 
 impl Default for Sweeper {
@@ -31,6 +41,8 @@ impl Default for Sweeper {
             listings: Periodic::new(SWEEP_INTERVAL),
             prunes: Periodic::new(SWEEP_INTERVAL),
             listed: Mutex::default(),
+            queued: Mutex::default(),
+            has_work: Notify::new(),
         }
     }
 }
@@ -42,18 +54,35 @@ fn warn_of<T>(outcome: Result<T>) {
 }
 
 impl Sweeper {
-    pub(super) async fn clean_up(&self, link: &mut Link) {
-        warn_of(self.remove_obsolete(link).await);
+    /// Queues the database's obsolete snapshots for the next sweep.
+    pub(super) async fn queue(&self, link: &mut Link) {
+        warn_of(self.queue_obsolete(link).await);
+        self.has_work.notify_one();
     }
 
-    /// Removes the leftovers of interrupted jobs, if that is due.
-    pub(super) async fn prune(&self, command: &Command<'_>) {
-        if self.prunes.take_turn() {
-            warn_of(command.source.clone().query(&format!("PRUNE REPOSITORY `{}`", command.repository)).await);
+    /// Never returns.
+    pub(super) async fn keep_sweeping(&self, command: &Command<'_>) {
+        loop {
+            self.has_work.notified().await;
+            let took = self.sweep(command).await;
+            sleep(SWEEP_INTERVAL.min(took * PAUSE_FACTOR)).await;
         }
     }
 
-    async fn remove_obsolete(&self, link: &mut Link) -> Result<()> {
+    /// Drops the queued snapshots, and now and then the leftovers of interrupted jobs. Returns how long freeing the space took.
+    pub(super) async fn sweep(&self, command: &Command<'_>) -> Duration {
+        let labels = std::mem::take(&mut *self.queued.lock().await);
+        let (prunes, mut begun) = (self.prunes.take_turn() || labels.len() > 1, Instant::now());
+        let drops = labels.iter().map(|label| drop_label(command, label, prunes).boxed()).collect();
+        warn_of(in_parallel(command.args, drops).await.into_iter().collect::<Result<()>>());
+        if prunes {
+            begun = Instant::now();
+            warn_of(command.source.clone().query(&format!("PRUNE REPOSITORY `{}`", command.repository)).await);
+        }
+        begun.elapsed()
+    }
+
+    async fn queue_obsolete(&self, link: &mut Link) -> Result<()> {
         let Link { source, target, request, claim, latest_label, written, .. } = link;
         let (show, mut listed) = (format!("SHOW SNAPSHOT ON `{}`", request.repository), self.listed.lock().await);
         // A new listing has them again, and a long outage must not make this grow.
@@ -79,18 +108,24 @@ impl Sweeper {
         if is_taken || target.running_job(&request.database).await?.is_some_and(|job| job.starts_with("RESTORE")) {
             return Ok(());
         }
-        let mut outcome = Ok(());
-        let obsolete = Vec::from_iter(written.extract_if(.., |label| is_obsolete(label, &standby, latest_label)));
-        for label in obsolete {
-            // The backup may have failed, or another process may have dropped it.
-            if let Err(error) = source.drop_snapshot(&request.repository, &label).await
-                && source.query(&format!("{show} WHERE SNAPSHOT = \"{label}\"")).await?.iter().any(is_droppable)
-            {
-                outcome = Err(error);
-            }
+        let mut queued = self.queued.lock().await;
+        if queued.len() < MAX_QUEUED_LABELS {
+            queued.extend(written.extract_if(.., |label| is_obsolete(label, &standby, latest_label)));
         }
-        outcome
+        Ok(())
     }
+}
+
+async fn drop_label(command: &Command<'_>, label: &str, prune_follows: bool) -> Result<()> {
+    let (mut source, repository) = (command.source.clone(), &command.repository);
+    let clause = if prune_follows { " WITHOUT PRUNE" } else { "" };
+    let dropped = match source.query(&format!("DROP SNAPSHOT `{label}` ON `{repository}`{clause}")).await {
+        Err(error) if TOO_OLD.contains(&error.number()) => source.drop_snapshot(repository, label).await,
+        answer => answer.map(drop),
+    };
+    // The backup may have failed, or another process may have dropped it.
+    let show = format!("SHOW SNAPSHOT ON `{repository}` WHERE SNAPSHOT = \"{label}\"");
+    if dropped.is_err() && source.query(&show).await?.iter().any(is_droppable) { dropped } else { Ok(()) }
 }
 
 /// False for a held snapshot, and for an incomplete one (without an `__info_` object), which PRUNE removes.

@@ -82,7 +82,9 @@ impl Follower<'_> {
     async fn follow_all(&self, admission: Admission<'_>, links: Vec<Link>) -> Obstacle {
         let mut loops = FuturesUnordered::from_iter(links.into_iter().map(|link| self.follow(link).boxed()));
         let ((sender, mut joining), mut reason) = (mpsc::channel(1), Obstacle::Opened);
-        let mut background = futures::future::join(self.find_new(admission, sender), self.display.refresh()).boxed();
+        let sweeps = self.sweeper.keep_sweeping(self.command);
+        let mut background =
+            futures::future::join3(self.find_new(admission, sender), self.display.refresh(), sweeps).boxed();
         while !loops.is_empty() {
             tokio::select! {
                 Some(ended) = loops.next() => reason = if ended == Obstacle::Superseded { ended } else { reason },
@@ -133,7 +135,7 @@ impl Follower<'_> {
         }
     }
 
-    /// Runs one backup-and-restore pass, shows its status and drops old snapshots. Returns whether the pass succeeded.
+    /// Runs one backup-and-restore pass, shows its status and queues old snapshots. Returns whether the pass succeeded.
     async fn attempt(&self, link: &mut Link) -> bool {
         let name = link.request.database.clone();
         let passed = {
@@ -159,8 +161,7 @@ impl Follower<'_> {
             Err(error) => self.display.show(&name, Event::Failed { error: error.to_string() }),
         }
         if link.claim.held {
-            self.sweeper.clean_up(link).await;
-            self.sweeper.prune(self.command).await;
+            self.sweeper.queue(link).await;
         }
         succeeded
     }

@@ -17,7 +17,7 @@ const MAX_LABEL_PREFIX_BYTES: usize = 160;
 /// A cluster that takes longer than this to return a database's properties counts as unreachable.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// MySQL error numbers returned if a frontend lacks `ALTER DATABASE ... IF`, or its peers are not yet upgraded.
-const TOO_OLD: [u16; 2] = [1064, 1235];
+pub(super) const TOO_OLD: [u16; 2] = [1064, 1235];
 
 pub(super) struct Link {
     pub(super) source: Cluster,

@@ -29,11 +29,21 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// DROP SNAPSHOT. Returns the warnings.
 pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result<Vec<String>> {
+    remove(context, statement, false).await
+}
+
+/// DROP SNAPSHOT ... WITHOUT PRUNE. Returns the warnings.
+pub async fn expire_snapshot(context: &Context, statement: DropSnapshot) -> Result<Vec<String>> {
+    remove(context, statement, true).await
+}
+
+async fn remove(context: &Context, statement: DropSnapshot, leaves_objects: bool) -> Result<Vec<String>> {
     let label = statement.label.as_str();
     layout::check_label(label)?;
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     check_writable(&repository)?;
-    let (open, chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
+    let (open, mut chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
+    chosen.leaves_objects = leaves_objects;
     let by = Statement {
         context,
         repository: &repository,

@@ -4,7 +4,7 @@ use super::Properties;
 use super::Statement;
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
-use super::{Recover, RestoreLostTablets, SetAsideScope, TablePartitions};
+use super::{DropSnapshot, Recover, RestoreLostTablets, SetAsideScope, TablePartitions};
 
 /// Every statement that the frontend runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,6 +54,8 @@ pub enum AnyStatement {
         repository: String,
         label: Option<String>,
     },
+    /// DROP SNAPSHOT ... WITHOUT PRUNE
+    ExpireSnapshot(DropSnapshot),
     /// ALTER SYSTEM TRANSFER LEADER [TO "host:port"]
     #[non_exhaustive]
     TransferLeader {
@@ -79,6 +81,7 @@ impl AnyStatement {
             | AnyStatement::RecoverSetAside { .. }
             | AnyStatement::DismissSetAside(_)
             | AnyStatement::SwapPartition(_)
+            | AnyStatement::ExpireSnapshot(_)
             | AnyStatement::TransferLeader { .. }
             | AnyStatement::DismissMisdated { .. } => false,
         }

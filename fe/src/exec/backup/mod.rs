@@ -44,6 +44,10 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     removal::drop_snapshot(&context.backup(), statement).await.map(accepted)
 }
 
+pub(in crate::exec) async fn expire_snapshot(context: &Context, statement: DropSnapshot) -> Result<Answer> {
+    removal::expire_snapshot(&context.backup(), statement).await.map(accepted)
+}
+
 pub(in crate::exec) async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Result<Answer> {
     Ok(Answer::affected(hold::alter_snapshot(&context.backup(), statement).await?, ""))
 }

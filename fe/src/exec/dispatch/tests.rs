@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
 /// One for each variant, in their order. Only an executor can find out that `missing` does not exist.
-const STATEMENTS: [&str; 13] = [
+const STATEMENTS: [&str; 14] = [
     "DROP DATABASE missing",
     "SHOW RECOVERY POINTS ON missing",
     "PAUSE COPY ON missing",
@@ -26,6 +26,7 @@ const STATEMENTS: [&str; 13] = [
     "DISMISS SET ASIDE ROWS FOR DATABASE missing",
     "RECOVER PARTITION p FROM missing.t REPLACE",
     "DISMISS MISDATED MARKERS ON missing",
+    "DROP SNAPSHOT s ON missing WITHOUT PRUNE",
     "ALTER SYSTEM TRANSFER LEADER TO 'missing:1'",
 ];
 

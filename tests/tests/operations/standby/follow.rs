@@ -90,9 +90,14 @@ async fn a_standby_follows_every_kind_of_change_and_nothing_piles_up() -> Outcom
 
     compaction_causes_no_copy(&pair).await?;
     assert!(target.query("SHOW CATALOG RECYCLE BIN").await?.is_empty());
+    let earlier = source.query("SHOW SNAPSHOT ON r").await?;
+    eventually("the snapshots of earlier passes are removed", TIMEOUT, || async {
+        let now = pair.source.sql().query("SHOW SNAPSHOT ON r").await?;
+        ensure!(now.iter().all(|row| earlier.iter().all(|old| old.get("Snapshot") != row.get("Snapshot"))), "{now:?}");
+        Ok(())
+    })
+    .await?;
     follower.kill().await?;
-    let snapshots = source.query("SHOW SNAPSHOT ON r").await?;
-    assert!(snapshots.len() <= 3, "the standby's, a newer one and one of the accounts: {snapshots:?}");
 
     // A backup of the standby restores as an ordinary database.
     target.job_end("SHOW RESTORE FROM shop").await?;

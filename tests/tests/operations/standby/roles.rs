@@ -22,7 +22,9 @@ async fn passes_protect_nothing_clear_no_warning_and_weaken_nothing() -> Outcome
 
     let mut follower = pair.follow(&["--accounts"])?;
     // More than the cluster remembers of jobs and backups.
-    while pair.next_pass().await?["passes"].as_u64() < Some(12) {}
+    while source.query("SHOW BACKUP LOG ON r WHERE Kind = 'DROP'").await?.len() < 20 {
+        pair.next_pass().await?;
+    }
     follower.kill().await?;
     let (here, there) = (health(&pair.source).await?, health(&pair.target).await?);
     assert_eq!((here.get("Snapshot"), here.get("Cause")), ("migrate_shop_1_2", "CANCELLED"));

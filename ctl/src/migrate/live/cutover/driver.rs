@@ -32,7 +32,6 @@ pub(super) struct Driver<'a> {
     pub(super) admission: Admission<'a>,
     pub(super) group: Group,
     pub(super) members: Vec<Member>,
-    pub(super) sweeper: Sweeper,
     /// With `--accounts`: the accounts that could not be copied.
     pub(super) accounts: Option<Vec<String>>,
     /// When the first statement that may have made a source read-only was sent.
@@ -41,8 +40,8 @@ pub(super) struct Driver<'a> {
 
 impl<'a> Driver<'a> {
     pub(super) fn new(command: &'a Command<'a>, board: &'a Board<'a>, admission: Admission<'a>) -> Driver<'a> {
-        let ((group, members, sweeper), accounts) = (Default::default(), command.args.accounts.then(Vec::new));
-        Driver { command, board, admission, group, members, sweeper, accounts, paused_at: None }
+        let ((group, members), accounts) = (Default::default(), command.args.accounts.then(Vec::new));
+        Driver { command, board, admission, group, members, accounts, paused_at: None }
     }
 
     pub(super) fn add(&mut self, links: Vec<Link>) {
@@ -144,13 +143,11 @@ impl<'a> Driver<'a> {
                 results.retain(|(_, result)| result.is_err());
                 return Ok(results);
             }
-            if round == 0 {
-                if self.accounts.is_some()
-                    && let Some(link) = self.links_of(steps).pop()
-                {
-                    self.accounts = Some(link.copy_accounts().await?);
-                }
-                self.clean_up().await;
+            if round == 0
+                && self.accounts.is_some()
+                && let Some(link) = self.links_of(steps).pop()
+            {
+                self.accounts = Some(link.copy_accounts().await?);
             }
             let took = begun.elapsed().as_secs_f64();
             if took > previous * CONVERGED_RATIO {
@@ -168,8 +165,10 @@ impl<'a> Driver<'a> {
     }
 
     pub(super) async fn clean_up(&mut self) {
-        let work = self.members.iter_mut().map(|member| self.sweeper.clean_up(&mut member.link).boxed()).collect();
+        let sweeper = Sweeper::default();
+        let work = self.members.iter_mut().map(|member| sweeper.queue(&mut member.link).boxed()).collect();
         in_parallel(self.command.args, work).await;
+        sweeper.sweep(self.command).await;
     }
 }
 

@@ -46,7 +46,6 @@ pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, mut lin
     let code = conclude(command, &mut driver).await?;
     if code != ExitCode::FAILURE {
         driver.clean_up().await;
-        driver.sweeper.prune(command).await;
     }
     Ok(code)
 }
