@@ -142,6 +142,8 @@ pub enum Reason {
     SafeMode,
     /// A request to a storage was sent, but its bytes stopped moving.
     TransferStalled,
+    /// A storage asks its client to slow down.
+    Throttled,
 }
 
 impl Reason {
@@ -158,6 +160,7 @@ impl Reason {
         Reason::SnapshotDamaged,
         Reason::SafeMode,
         Reason::TransferStalled,
+        Reason::Throttled,
     ];
 
     /// The stable code used on the wire.
@@ -174,6 +177,7 @@ impl Reason {
             Reason::SnapshotDamaged => "SNAPSHOT_DAMAGED",
             Reason::SafeMode => "SAFE_MODE",
             Reason::TransferStalled => "TRANSFER_STALLED",
+            Reason::Throttled => "THROTTLED",
         }
     }
 

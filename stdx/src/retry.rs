@@ -3,7 +3,7 @@
 //! A caller with a deadline wraps the work in [`within`]. If time runs out during retries, it gets the last attempt's
 //! error instead of a bare timeout.
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 use crate::progress;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
@@ -122,6 +122,7 @@ impl Policy {
     }
 
     /// Like [`Policy::run`], but starts no attempt that would end after `limit` if it took as long as the previous one.
+    /// A throttled request is retried until then, however many attempts that takes.
     pub async fn run_within<T, F, Fut>(&self, limit: Duration, mut attempt: F) -> Result<T>
     where
         F: FnMut() -> Fut,
@@ -136,7 +137,8 @@ impl Policy {
                 Err(error) => error,
             };
             let next = begun.elapsed() + self.ceiling(tries + 1) + tried.elapsed();
-            if tries >= self.attempts || next > time_limit(limit) || !error.kind().is_transient() {
+            let is_throttled = error.reason() == Some(Reason::Throttled) && limit < Duration::MAX;
+            if tries >= self.attempts && !is_throttled || next > time_limit(limit) || !error.kind().is_transient() {
                 return Err(error);
             }
             self.wait_before(tries + 1, &error).await;

@@ -205,8 +205,9 @@ impl Inner {
         S3Store::RETRY.run_within(RETRY_DEADLINE, || self.stat(path)).await
     }
 
+    /// The caller has checked `path`, which may be that of a folder's marker.
     async fn delete_one(&self, path: &str) -> Result<()> {
-        let key = self.key(path)?;
+        let key = path::join(&self.settings.prefix, path);
         let send = || async {
             let sent = self.client().await.delete_object().bucket(&self.settings.bucket).key(&key).send();
             await_response(&self.request("delete", &key), RESPONSE_TIMEOUT, sent).await
@@ -235,7 +236,7 @@ impl Inner {
 
     async fn delete_batch(&self, paths: &[String]) -> Result<()> {
         let keys = paths.iter().map(|path| {
-            let id = ObjectIdentifier::builder().key(self.key(path)?).build();
+            let id = ObjectIdentifier::builder().key(path::join(&self.settings.prefix, path)).build();
             id.map_err(|error| Error::bug(format!("delete '{path}': {error}")))
         });
         let delete = Delete::builder().quiet(true).set_objects(Some(keys.collect::<Result<_>>()?)).build();
@@ -335,11 +336,13 @@ impl Store for S3Store {
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
+        path::check(path)?;
         self.inner.delete_one(path).await?;
         if !recursive {
             return Ok(());
         }
-        let mut chunks = self.list(path).await?.map_ok(|object| object.path).try_chunks(MAX_BATCH_PATHS);
+        let mut chunks =
+            Arc::clone(&self.inner).paths_with_markers(self.inner.folder(path)?).try_chunks(MAX_BATCH_PATHS);
         while let Some(paths) = chunks.next().await {
             self.inner.delete_many(&paths.map_err(|error| error.1)?).await?;
         }
@@ -357,6 +360,7 @@ impl Store for S3Store {
 
     async fn delete_many(&self, paths: &[String]) -> Result<()> {
         batch::check_count(paths)?;
+        paths.iter().try_for_each(|path| path::check(path))?;
         self.inner.delete_many(paths).await
     }
 

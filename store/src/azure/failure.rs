@@ -67,7 +67,10 @@ impl Failure {
                 (ErrorKind::Invalid, "A blob's name cannot be listed; move that blob out of the location")
             }
         };
-        let reason = matches!(self, Failure::Stalled(_)).then_some(Reason::TransferStalled);
+        let reason = match self {
+            Failure::Stalled(_) => Some(Reason::TransferStalled),
+            _ => (self.code() == "ServerBusy").then_some(Reason::Throttled),
+        };
         let error = Error::new(kind, format!("{doing}: {self}")).with_reason(reason);
         match advice {
             Some(advice) => error.with_lead(format_args!("Azure Blob Storage is not available; {advice}")),

@@ -127,7 +127,9 @@ impl Request {
             self.advice(kind, if kind == ErrorKind::Denied && said.contains(" kms:") { "KMS." } else { &code }, &told);
         let message = format!("{}: endpoint {} answered {status}: {cause}", self.doing, self.endpoint);
         let untold = code.is_empty() && said.is_empty() && (300..404).contains(&status);
-        Failure { error: explained(kind, message, &advice), code, lacks_reason: untold }
+        let reason = (status == 429 || code.starts_with("SlowDown") || code.starts_with("Throttling"))
+            .then_some(Reason::Throttled);
+        Failure { error: explained(kind, message, &advice).with_reason(reason), code, lacks_reason: untold }
     }
 
     /// Converts an SDK error that has no HTTP response, adding the cause and advice.

@@ -8,6 +8,7 @@ use crate::{Child, Entry, EntryStream, ObjectInfo};
 use aws_sdk_s3::types::{CommonPrefix, Object};
 use coffer_stdx::ErrorKind;
 use coffer_stdx::{Error, Result};
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 
@@ -46,6 +47,27 @@ impl Page {
 impl Inner {
     /// The entries below `folder`, which is a key prefix.
     pub(super) fn entries(self: Arc<Self>, folder: String, depth: Depth) -> EntryStream {
+        self.paged(folder, depth, Inner::entries_of)
+    }
+
+    /// The paths of the objects below `folder`, and of the empty objects that mark folders, which end in a slash.
+    pub(super) fn paths_with_markers(self: Arc<Self>, folder: String) -> BoxStream<'static, Result<String>> {
+        self.paged(folder, Depth::All, |inner, page| {
+            let paths = page.objects.iter().filter_map(|object| {
+                let path = inner.path_of(object.key()?)?;
+                let name = path.strip_suffix('/').filter(|_| object.size() == Some(0)).unwrap_or(&path);
+                crate::path::check(name).is_ok().then_some(path)
+            });
+            paths.collect()
+        })
+    }
+
+    fn paged<T: Send + 'static>(
+        self: Arc<Self>,
+        folder: String,
+        depth: Depth,
+        items: fn(&Inner, &Page) -> Vec<T>,
+    ) -> BoxStream<'static, Result<T>> {
         let pages =
             stream::try_unfold((self, folder, Some(Cursor::Token(None))), move |(inner, folder, at)| async move {
                 let Some(at) = at else { return Ok(None) };
@@ -59,7 +81,7 @@ impl Inner {
                     .map_err(outage)?;
                 let next =
                     page.is_truncated.then(|| page.continuation(&at).ok_or_else(|| inner.incomplete("list", &folder)));
-                let (next, entries) = (next.transpose()?, inner.entries_of(&page));
+                let (next, entries) = (next.transpose()?, items(&inner, &page));
                 Ok::<_, Error>(Some((stream::iter(entries.into_iter().map(Ok)), (inner, folder, next))))
             });
         pages.try_flatten().boxed()

@@ -102,6 +102,18 @@ async fn throttled_requests_are_retried() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_recursive_delete_outlasts_throttling_and_removes_folder_markers() -> Result<()> {
+    let listing = "<ListBucketResult><Contents><Key>p/a/b/</Key><Size>0</Size></Contents></ListBucketResult>";
+    let (deleted, slow) = (answer("204 No Content", "", ""), refusal("503 Slow Down", "SlowDown"));
+    let script = [vec![deleted.clone()], vec![slow; 4], vec![answer("200 OK", "", listing), deleted]];
+    let (store, requests) = scripted(script.concat()).await?;
+    store.delete("a", true).await?;
+    let requests = requests.lock().unwrap();
+    assert!(requests.len() == 7 && requests[6].contains("/a/b/"), "{requests:?}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn refusals_have_the_right_kind_and_name_code_endpoint_and_bucket() -> Result<()> {
     for (status, code, kind) in [
         ("403 Forbidden", "SignatureDoesNotMatch", ErrorKind::Denied),
