@@ -56,6 +56,9 @@ impl Snapshot {
         // Under Object Lock, writing what another copy has stored meanwhile would hide the locked version.
         snapshot.is_new = listed.is_empty() && target.object_lock.is_none();
         for (found, _) in listed {
+            if snapshot.shares_label_with(&found) {
+                continue;
+            }
             if found.kind == ObjectKind::Info && found != snapshot.info_object() {
                 snapshot = snapshot.variant_in(target, &found).await?;
             }
@@ -64,6 +67,11 @@ impl Snapshot {
         snapshot.references = source.references_in(&snapshot.info).await?;
         snapshot.is_damaged = snapshot.is_present && !snapshot.has_intact_metadata(target).boxed().await?;
         Ok(snapshot)
+    }
+
+    /// Whether the object belongs to another snapshot that may have the same label. Doris and StarRocks users reuse labels.
+    fn shares_label_with(&self, object: &SnapshotObject) -> bool {
+        self.info.is_native() && object.timestamp != self.id.timestamp()
     }
 
     async fn has_intact_metadata(&self, target: &Repository) -> Result<bool> {
@@ -204,7 +212,7 @@ impl Snapshot {
         is_published: bool,
     ) -> Result<()> {
         let (own, objects) = (self.info_object(), || folder.iter().map(|(found, _)| found));
-        if objects().any(|found| found.kind == ObjectKind::Info && *found != own) {
+        if objects().any(|found| found.kind == ObjectKind::Info && *found != own && !self.shares_label_with(found)) {
             return Err(label_taken());
         }
         let mut packs = self.references.packs.iter();

@@ -349,6 +349,7 @@ impl Layout {
             self.index(),
             self.promised(),
             self.baselines(),
+            self.vault_markers(),
         ];
         fixed.iter().any(|folder| folder == path)
     }
@@ -431,6 +432,11 @@ impl Layout {
     /// Named like [`Layout::log`], for the same reason.
     pub(crate) fn baselines(&self) -> String {
         format!("{}/{ROOT_PREFIX}.verified", self.root)
+    }
+
+    /// The folder with the state of `cofferctl native`. Its name makes older releases skip it.
+    pub fn vault_markers(&self) -> String {
+        format!("{}/{ROOT_PREFIX}.native", self.root)
     }
 
     pub(crate) fn promise_marker(&self, segment: PackPrefix) -> String {

@@ -9,3 +9,4 @@ pub(crate) mod lock_policy;
 mod lock_properties;
 pub(crate) mod object_lock;
 mod unconfirmed;
+mod vault_markers;

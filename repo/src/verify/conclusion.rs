@@ -277,7 +277,7 @@ fn update(
     // Forget dropped snapshots. A verified label may have been dropped and reused, so compare its full ids.
     let in_scope: BTreeSet<&str> = inventory.snapshots.keys().map(SnapshotId::label).collect();
     health.snapshots.retain(|id, _| match in_scope.contains(id.label()) {
-        true => inventory.snapshots.contains_key(id),
+        true => inventory.is_part_of_label || inventory.snapshots.contains_key(id),
         false => {
             impact.unreadable.contains(id) || labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_ok()
         }

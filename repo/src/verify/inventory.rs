@@ -40,6 +40,8 @@ pub struct Inventory {
     pub(super) referenced_packs: u64,
     /// Whether the scope is a single label.
     pub(super) is_single_label: bool,
+    /// Whether the scope is one snapshot, whose label other native snapshots may have too.
+    pub(super) is_part_of_label: bool,
     /// Whether it is for a job of a continuous verification that reads only a share of the packs.
     pub(super) is_part_of_pass: bool,
     /// Each snapshot and when it was committed.
@@ -277,6 +279,11 @@ impl Repository {
     /// Builds an inventory that holds the snapshots and the metadata findings, but no packs yet.
     async fn describe(&self, heads: &[SnapshotHead], strays: Vec<Stray>, scope: &Scope) -> Result<Inventory> {
         let mut inventory = Inventory { is_single_label: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
+        let is_own = |head: &SnapshotHead| {
+            head.source.as_ref().is_some_and(|(cluster, _)| !cluster.starts_with(crate::NATIVE_CLUSTER_PREFIX))
+        };
+        inventory.is_part_of_label =
+            matches!(scope, Scope::Label { timestamp: Some(_), .. }) && !heads.iter().any(is_own);
         for head in heads {
             if !head.damage.is_empty() {
                 let findings = self.findings_of(head).await?;

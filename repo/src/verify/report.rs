@@ -29,6 +29,13 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
+impl Report {
+    /// Whether the result was to be recorded, and the repository refused that.
+    pub fn is_unrecorded(&self) -> bool {
+        self.warnings.iter().any(|warning| warning.starts_with(NOT_STORED))
+    }
+}
+
 pub(crate) const NOT_STORED: &str = "The result could not be stored in the repository";
 
 /// A damaged or missing object.
