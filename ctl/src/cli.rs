@@ -14,7 +14,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub(crate) use import::{ImportArgs, TransferArgs};
 pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
 pub(crate) use migrate::MigrateArgs;
-pub(crate) use native::{NativeCommand, VaultArgs, WriteBackArgs};
+pub(crate) use native::{
+    DeclarationArgs, NativeBackupArgs, NativeCommand, NativeDropArgs, NativeRepairArgs, RunArgs, VaultArgs,
+    WriteBackArgs,
+};
 pub(crate) use operate::{CompletionArgs, DoctorArgs};
 pub(crate) use report::ReportArgs;
 pub(crate) use repository::{

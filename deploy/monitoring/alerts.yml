@@ -110,3 +110,20 @@ groups:
         annotations:
           summary: Backend {{ $labels.instance }} has had corrupt replicas for an hour
           description: Automatic repair has not replaced them. See ADMIN SHOW REPLICA STATUS.
+
+  # For the file of `cofferctl native --metrics-file`. These limits suit daily backups.
+  - name: coffer-native
+    rules:
+      - alert: CofferNativeBackupOld
+        expr: time() - coffer_native_newest_backup_timestamp_seconds > 36 * 3600
+        labels: { severity: critical }
+        annotations:
+          summary: The vault has no sound backup of {{ $labels.database }} from {{ $labels.source }} within 36 hours
+          description: Check SHOW BACKUP in the cluster, and that cofferctl native still runs.
+
+      - alert: CofferNativeRunFailed
+        expr: coffer_native_last_run_exit_code != 0
+        labels: { severity: warning }
+        annotations:
+          summary: The last run of cofferctl native for {{ $labels.run }} has failed or found damage
+          description: See its output.

@@ -292,3 +292,28 @@ tests:
               summary: The link from backend be1:9050 to broker br1:8000 fails
               description: SHOW PROC "/links" gives the cause.
       - { eval_time: 8m, alertname: CofferLinkFailing, exp_alerts: [] }
+
+  - name: a native run fails, and then its backups grow old
+    interval: 1h
+    input_series:
+      - series: 'coffer_native_newest_backup_timestamp_seconds{run="r", source="repo", database="shop"}'
+        values: 0x40
+      - series: 'coffer_native_last_run_exit_code{run="r"}'
+        values: 0 4
+    alert_rule_test:
+      - { eval_time: 0h, alertname: CofferNativeRunFailed, exp_alerts: [] }
+      - eval_time: 1h
+        alertname: CofferNativeRunFailed
+        exp_alerts: &NativeRunFailed
+          - exp_labels: { severity: warning, run: r }
+            exp_annotations:
+              summary: The last run of cofferctl native for r has failed or found damage
+              description: See its output.
+      - { eval_time: 36h, alertname: CofferNativeBackupOld, exp_alerts: [] }
+      - eval_time: 37h
+        alertname: CofferNativeBackupOld
+        exp_alerts: &NativeBackupOld
+          - exp_labels: { severity: critical, run: r, source: repo, database: shop }
+            exp_annotations:
+              summary: The vault has no sound backup of shop from repo within 36 hours
+              description: Check SHOW BACKUP in the cluster, and that cofferctl native still runs.

@@ -39,6 +39,9 @@ def exported():
             labels |= {f"{name}_bucket": own | {"le"}, f"{name}_sum": own, f"{name}_count": own}
         else:
             labels[name] = own
+    native = source("ctl", "native/metrics.rs")
+    for name in re.findall(r'"(coffer_native_\w+)"', native):
+        labels[name] = TARGET_LABELS | set(re.findall(r'label\("(\w+)"', native))
     return labels
 
 

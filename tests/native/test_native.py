@@ -1,70 +1,32 @@
-#!/usr/bin/env python3
-"""Runs `$COFFER_BIN_DIR/cofferctl native` on generated repositories. Expectations come from generate.py and `diff -r`."""
+"""Checks, storage and write-backs."""
 
 import json
 import os
 import re
 import shutil
 import signal
-import subprocess
-import tempfile
 import time
-import unittest
 from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 
 import generate
 from generate import LAYOUTS, MANIFEST, META_SECRET, START, Repository, md5, shop
-
-PASSPHRASE = "correct-horse-battery"
-DELETE = ("--delete-source", "--min-age", "0s")
-DEADLINE_SECONDS = 120
-EXIT = {"ok": 0, "unknown": 1, "damaged": 4}
-
-
-def day(number):
-    return START + timedelta(days=number)
-
-
-def flip(path):
-    """Changes one byte, and keeps the size and the modification time."""
-    before, data = path.stat(), bytearray(path.read_bytes())
-    data[len(data) // 2] ^= 1
-    path.write_bytes(data)
-    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
-    return path
-
-
-def put(path, content=b"foreign"):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(content)
-    return path
-
-
-def remove(path):
-    (shutil.rmtree if path.is_dir() else os.unlink)(path)
-    return path
-
-
-def backdate(folder):
-    for path in [folder, *folder.rglob("*")]:
-        os.utime(path, (START.timestamp(), START.timestamp()))
-
-
-def contents(folder):
-    return {path: path.is_file() and md5(path.read_bytes()) for path in folder.rglob("*")}
-
-
-def by(rows, key):
-    return {row["snapshot"]: row[key] for row in rows}
-
-
-def segment(snapshot, partition="p2"):
-    return snapshot.tablet("orders", partition).files(".dat")[0]
-
-
-def make_unknown(snapshot):
-    snapshot.rewrite(snapshot.tablet("orders", "p2").header, b"a header of a future release")
+from harness import (
+    DEADLINE_SECONDS,
+    DELETE,
+    EXIT,
+    PASSPHRASE,
+    Case,
+    backdate,
+    by,
+    contents,
+    day,
+    flip,
+    make_unknown,
+    put,
+    remove,
+    segment,
+)
 
 
 def second_object(_, tablet):
@@ -97,94 +59,32 @@ FAULTS = {
     "emptied_segment": (ALL, P2, lambda s, t: put(t.files(".dat")[0], b""), "damaged", "damaged"),
     "dotted_name": (ALL, P2, lambda s, t: put(t.path / ".DS_Store"), "foreign", "damaged"),
     "second_object": (ALL, P2, lambda s, t: second_object(s, t).with_suffix(""), "foreign", "damaged"),
+    "leftover_part": (ALL, P2, lambda s, t: put(t.files(".dat")[0].with_suffix(".part")), "foreign", "ok"),
+    "lost_groups": (
+        ALL - DORIS - {"starrocks-2.5"},
+        P2,
+        lambda s, t: remove(t.files(".dcgs_snapshot")[0]),
+        "missing",
+        "damaged",
+    ),
+    "short_manifest": (
+        {"starrocks-manifest"},
+        P2,
+        lambda s, t: put(t.path / MANIFEST, t.header.stem.encode()).parent,
+        "unknown",
+        "unknown",
+    ),
     "harmless_name": (ALL, P2, lambda s, t: put(t.path / "README"), "foreign", "ok"),
-    "odd_header": (ALL, P2, lambda s, t: s.rewrite(t.header, generate.with_envelope(b"\xff" * 30)), "unknown", "unknown"),
+    "odd_header": (
+        ALL,
+        P2,
+        lambda s, t: s.rewrite(t.header, generate.with_envelope(b"\xff" * 30)),
+        "unknown",
+        "unknown",
+    ),
     "odd_keyed_header": (ALL, USERS, lambda s, t: s.rewrite(t.header, b"\xff" * 64), "unknown", "unknown"),
     "no_footer": (ALL, P2, without_footer, "unknown", "unknown"),
 }
-
-
-class Case(unittest.TestCase):
-    maxDiff = None
-
-    def setUp(self):
-        self.program = Path(os.environ["COFFER_BIN_DIR"]) / "cofferctl"
-        self.root = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="coffer-native-")))
-        self.begin()
-
-    def folder(self):
-        return Path(tempfile.mkdtemp(dir=self.root))
-
-    def begin(self, layout="doris-3", file_bytes=4096, **options):
-        """Starts again with an empty source and an empty vault."""
-        self.source, self.safe = self.folder(), self.folder()
-        self.repository = Repository(self.source, layout, **options)
-        self.cluster = shop(layout, file_bytes=file_bytes)
-
-    def backup(self, label, number=0, **options):
-        return self.repository.backup(self.cluster, label, day(number), **options)
-
-    def series(self, count):
-        return generate.series(self.repository, self.cluster, count)
-
-    def start(self, command, location, *options, passphrase=None, output="json"):
-        words = [f"file://{word}" if isinstance(word, Path) else word for word in ["--location", location, *options]]
-        environment = {key: value for key, value in os.environ.items() if key != "COFFER_PASSPHRASE"}
-        environment |= {"COFFER_PASSPHRASE": passphrase} if passphrase else {}
-        arguments = [self.program, *command.split(), *words, "--output", output]
-        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        process = self.enterContext(subprocess.Popen(arguments, env=environment, text=True, **pipes))
-        self.addCleanup(process.kill)
-        return process
-
-    def wait(self, process, code=0):
-        """Checks the exit code, which may be a tuple of several, and that nothing secret or hostile was printed."""
-        out, error = process.communicate(timeout=DEADLINE_SECONDS)
-        self.assertIn(process.returncode, code if isinstance(code, tuple) else [code], f"{process.args}\n{out}{error}")
-        for forbidden in (PASSPHRASE, META_SECRET, "panicked", "\x1b", "\x07", "\r"):
-            self.assertNotIn(forbidden, out + error)
-        return json.loads(out) if process.args[-1] == "json" else out
-
-    def ctl(self, *arguments, code=0, **options):
-        return self.wait(self.start(*arguments, **options), code)
-
-    def verify(self, *options, **named):
-        return self.ctl("native verify", self.source, *options, **named)
-
-    def vault(self, *options, **named):
-        return self.ctl("native vault", self.source, "--to", self.safe, *options, **named)
-
-    def restore(self, label, target, *options, **named):
-        return self.ctl("native restore", self.safe, "--snapshot", label, "--to", target, *options, **named)
-
-    def in_vault(self):
-        return sorted(row["snapshot"] for row in self.ctl("repository list", self.safe)["snapshots"])
-
-    def in_source(self):
-        return sorted(info.parent.name.removeprefix("__ss_") for info in self.repository.path.glob("*/__info_*"))
-
-    def packs(self):
-        return [path for path in self.safe.glob("__coffer_repository_*/packs/**/*") if path.is_file()]
-
-    def pack_bytes(self):
-        return sum(path.stat().st_size for path in self.packs())
-
-    def damage_pack(self):
-        flip(max(self.packs(), key=lambda path: path.stat().st_size))
-
-    def saved(self, snapshot):
-        return shutil.copytree(snapshot.path, self.folder() / snapshot.path.name)
-
-    def assert_same(self, expected, actual):
-        result = subprocess.run(["diff", "-r", expected, actual], capture_output=True, check=False)
-        self.assertEqual((result.returncode, result.stdout, result.stderr), (0, b"", b""))
-
-    def assert_restores(self, expected, *options, **named):
-        """`expected` is a folder `__ss_<label>`."""
-        target = self.folder()
-        report = self.restore(expected.name.removeprefix("__ss_"), target, *options, **named)
-        self.assert_same(expected, target / self.repository.path.name / expected.name)
-        return report
 
 
 class Layouts(Case):
@@ -266,7 +166,7 @@ class Layouts(Case):
                     if name == "starrocks-3.5":
                         self.verify("--snapshot", label, code=EXIT[status])
                         if actions[label] == "stored":
-                            self.assert_restores(self.repository.path / f"__ss_{label}")
+                            self.assert_restores(self.repository.path / f"__ss_{label}", code=EXIT[status])
             self.assertEqual(self.in_vault(), sorted(label for label in actions if actions[label] == "stored"))
 
     def test_cooled_down_rowsets_are_not_ok(self):
@@ -322,6 +222,7 @@ class Vault(Case):
             self.assert_restores(expected)
 
     def test_a_running_backup_is_left_alone(self):
+        self.create_vault()
         self.series(2)
         running = self.backup("running", 5, finished=False)
         partial = put(running.tablets[0].path / "upload.dat.part")
@@ -404,15 +305,14 @@ class Vault(Case):
         self.assert_restores(first.path)
         self.assert_restores(second.path)
 
-    def test_a_damaged_pack_is_stored_again(self):
+    def test_damage_that_a_write_back_meets_is_repaired_by_the_next_run(self):
         (snapshot,) = self.series(1)
         self.vault()
         self.damage_pack()
         target = self.folder()
         self.restore("snap_1", target, code=4)
         self.assertEqual(list(target.rglob("__info_*")), [])
-        self.ctl("repository verify", self.safe, "--record", code=4)
-        self.assertEqual(by(self.vault()["snapshots"], "action"), {"snap_1": "stored"})
+        self.assertIn("repaired", self.vault()["warnings"][0])
         self.assert_restores(snapshot.path)
 
 
@@ -439,6 +339,8 @@ class Concurrency(Case):
     def test_twice_at_once(self):
         for options in ((), DELETE):
             self.begin()
+            if options:
+                self.create_vault()
             saved = [self.saved(snapshot) for snapshot in self.series(3)]
             for process in [self.start("native vault", self.source, "--to", self.safe, *options) for _ in range(2)]:
                 self.wait(process)
@@ -483,6 +385,7 @@ class Concurrency(Case):
 
         def attempt():
             old = self.many_files()[0]
+            self.create_vault()
             saved.append(self.saved(old))
             info, files = old.info, old.files()[::50]
             process = self.start("native vault", self.source, "--to", self.safe, *DELETE)
@@ -514,7 +417,7 @@ def other_database(case):
 
 
 DROP_P1, DROP_P2 = ("drop_partition", "orders", "p1"), ("drop_partition", "orders", "p2")
-RELEASE = ("--release-dropped-after", "30d")
+RELEASE = ("--release-dropped-after", "30d", "--whole-tables")
 # name: what follows the full snapshot `old`, options, exit code, and a word of the reason to keep `old`, or None if it goes
 SUCCESSORS = {
     "full": (later(("compact", "orders", "p1")), (), 0, None),
@@ -527,9 +430,11 @@ SUCCESSORS = {
     "foreign": (later(then=lambda new: put(new.tablets[0].path / "x.crc")), (), 4, ""),
     "dropped partition": (later(DROP_P1), (), 0, "p1"),
     "dropped and released": (later(DROP_P1), RELEASE, 0, None),
-    "dropped too recently": (later(DROP_P1), ("--release-dropped-after", "36500d"), 0, "p1"),
+    "dropped too recently": (later(DROP_P1), ("--release-dropped-after", "36500d", "--whole-tables"), 0, "p1"),
     "dropped, but unknown": (later(DROP_P1, then=make_unknown), RELEASE, 1, ""),
-    "less than half remains": (later(DROP_P1, DROP_P2), RELEASE, 0, "p1"),
+    "most were dropped": (later(DROP_P1, DROP_P2), RELEASE, 0, None),
+    "not declared whole": (later(DROP_P1), RELEASE[:2], 0, "p1"),
+    "others declared whole": (later(DROP_P1), (*RELEASE, "weekly"), 0, "p1"),
     "dropped table": (later(("drop_table", "users")), RELEASE, 0, "users"),
 }
 
@@ -580,6 +485,7 @@ class Expiry(Case):
                 self.assertEqual(len(self.in_source()), len(hours))
 
     def test_minimum_age(self):
+        self.create_vault()
         old, touched, _ = self.series(3)
         for hours in (2, 1):
             self.repository.backup(self.cluster, f"recent_{hours}", datetime.now(UTC) - timedelta(hours=hours))
@@ -626,6 +532,7 @@ class Expiry(Case):
         }.items():
             with self.subTest(name):
                 self.begin("starrocks-3.5")
+                self.create_vault()
                 put(place(self.series(3)[1]))
                 before = contents(self.source)
                 self.vault(*DELETE, code=1)
@@ -652,6 +559,7 @@ class UntrustedInput(Case):
         ]:
             with self.subTest(layout, change=change):
                 self.begin(layout)
+                self.create_vault()
                 outside = put(self.folder() / f"private.dat.{md5(private)}", private)
                 old, _ = self.series(2)
                 change(old, old.tablets[0], outside)
@@ -662,6 +570,7 @@ class UntrustedInput(Case):
                 self.assertTrue(code != 1 or actions["snap_1"] != "stored")
 
     def test_malformed_infos_are_never_ok(self):
+        self.create_vault()
         documents = [b"", b"null", b"{}", b"[" * 100_000, b'{"backup_objects":{"t":{"id":1e999}}}', b"\xff\xfe\x00"]
         for number, document in enumerate(documents):
             info = remove(self.backup(f"s{number}", number).info)
@@ -688,7 +597,3 @@ class UntrustedInput(Case):
         remove(snapshot.tablets[-1].files(".dat")[0])
         put(snapshot.tablets[0].path / "\x1b[2J.crc")
         self.verify(code=4, output="text")
-
-
-if __name__ == "__main__":
-    unittest.main()

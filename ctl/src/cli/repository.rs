@@ -43,7 +43,7 @@ pub(crate) enum RepositoryCommand {
 }
 
 /// The options that all `repository` commands share.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct LocationArgs {
     /// As in CREATE REPOSITORY: file:///directory, s3://bucket/prefix or hdfs://host:port/folder.
     #[arg(long, value_name = "URL")]
@@ -58,7 +58,7 @@ pub(crate) struct LocationArgs {
     /// A property whose value is in an environment variable. May be repeated.
     #[arg(long = "property-env", value_name = "KEY=VARIABLE")]
     pub(crate) property_variables: Vec<String>,
-    /// A file with one KEY=VALUE per line. May be repeated.
+    /// A file with one KEY=VALUE per line, or with text from CREATE REPOSITORY. May be repeated.
     #[arg(long = "property-file", value_name = "FILE")]
     pub(crate) property_files: Vec<PathBuf>,
     /// The directory with core-site.xml and hdfs-site.xml.
@@ -79,6 +79,9 @@ pub(crate) struct ShowArgs {
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long)]
     pub(crate) timestamp: Option<String>,
+    /// In a vault, the Doris or StarRocks repository that it came from; needed only if several have the snapshot.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) source: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -88,6 +91,12 @@ pub(crate) struct CopyArgs {
     /// Only the snapshot with this label. May be repeated; without it, all snapshots.
     #[arg(long = "snapshot", value_name = "LABEL")]
     pub(crate) snapshots: Vec<String>,
+    /// In a vault, the snapshot's timestamp; needed only if several backups have the label.
+    #[arg(long, requires = "snapshots")]
+    pub(crate) timestamp: Option<String>,
+    /// In a vault, the Doris or StarRocks repository that it came from; needed only if several have the snapshot.
+    #[arg(long, value_name = "NAME", requires = "snapshots")]
+    pub(crate) source: Option<String>,
     #[command(flatten)]
     pub(crate) to: TargetArgs,
     /// Allow creating an unencrypted target for an encrypted source.
@@ -178,6 +187,9 @@ pub(crate) struct VerifyArgs {
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long, requires = "snapshot")]
     pub(crate) timestamp: Option<String>,
+    /// In a vault, the Doris or StarRocks repository that it came from; needed only if several have the snapshot.
+    #[arg(long, value_name = "NAME", requires = "snapshot")]
+    pub(crate) source: Option<String>,
     /// Whether to check only metadata and pack sizes, or every byte.
     #[arg(long, value_enum, default_value_t = VerifyMode::Full)]
     pub(crate) mode: VerifyMode,

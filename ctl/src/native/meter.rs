@@ -26,6 +26,19 @@ impl Meter {
         }
     }
 
+    pub(super) fn hidden() -> Meter {
+        Meter { bar: ProgressBar::hidden(), source_bytes: Arc::default() }
+    }
+
+    /// Prints a line to standard error, above the bar.
+    pub(super) fn print(&self, text: &str) {
+        self.while_hidden(|| crate::screen::stderr_line(text));
+    }
+
+    pub(super) fn while_hidden<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.bar.suspend(work)
+    }
+
     pub(super) fn advance(&self, bytes: u64) {
         self.bar.inc(bytes);
     }

@@ -8,11 +8,11 @@ use coffer_repo::period::Period;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 /// A snapshot that is dated further ahead of this machine's clock replaces no other.
-const MAX_SKEW_MS: u64 = 3_600_000;
+pub(super) const MAX_SKEW_MS: u64 = 3_600_000;
 
 #[derive(Debug, Clone)]
 pub(super) struct Policy {
@@ -24,8 +24,28 @@ pub(super) struct Policy {
     pub(super) now_ms: u64,
 }
 
+impl Policy {
+    fn may_release(&self, seen_ms: u64) -> bool {
+        self.release_after_ms.is_some_and(|age_ms| self.now_ms.saturating_sub(seen_ms) >= age_ms)
+    }
+}
+
+/// What a backup is known to cover. Its info does not say so.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Extent {
+    Unknown,
+    /// Each of its tables has all its partitions.
+    WholeTables,
+    WholeDatabase,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate<'a> {
+    /// Its label and the name of its info, which all copies of one backup share.
+    pub(super) backup: (&'a str, &'a str),
+    /// The name of its meta, with the MD5.
+    pub(super) meta: Option<&'a str>,
+    pub(super) extent: Extent,
     pub(super) time_ms: u64,
     pub(super) is_sound: bool,
     /// False for METADATA_ONLY, which holds tables but no partitions.
@@ -54,13 +74,15 @@ pub(super) enum Reason {
     /// It is unsound or has no rows, and a rule would keep it otherwise.
     Recent,
     InFuture,
-    /// No later sound snapshot exists at all, or none without tables if this one has none.
+    /// No later sound snapshot has tables.
     Newest,
+    /// It has no tables, and no later sound snapshot has the same meta.
+    Definitions,
     Table(String),
     Partition {
         table: String,
         partition: String,
-        looks_dropped: bool,
+        is_dropped: bool,
     },
 }
 
@@ -73,109 +95,133 @@ impl fmt::Display for Reason {
             }
             Reason::InFuture => f.write_str("its backup time is in the future; check the clocks"),
             Reason::Newest => f.write_str("no later sound snapshot replaces it"),
+            Reason::Definitions => {
+                f.write_str("no later sound snapshot is known to have the same functions or catalogs")
+            }
             Reason::Table(table) => write!(f, "no later sound snapshot has table {table}"),
-            Reason::Partition { table, partition, looks_dropped } => {
+            Reason::Partition { table, partition, is_dropped } => {
                 write!(f, "no later sound snapshot has partition {partition} of table {table}; ")?;
-                f.write_str(match looks_dropped {
-                    true => "if that was dropped, --release-dropped-after limits how long this stays",
-                    false => "later ones are smaller, so they may be backups of single partitions",
+                f.write_str(match is_dropped {
+                    true => "that was dropped, and --release-dropped-after limits how long this stays",
+                    false => "none is known to have the whole table, so the partition may still exist",
                 })
             }
         }
     }
 }
 
-/// A rule's progress from the newest snapshot to the oldest.
+/// A rule's progress for one table, from the newest snapshot to the oldest.
+#[derive(Default)]
+struct Progress<'a> {
+    periods: u32,
+    current: Option<i64>,
+    /// The partitions that the current period's snapshots have, and whether those are known to be all.
+    partitions: HashSet<&'a str>,
+    is_whole: bool,
+}
+
 struct Rule<'a> {
     period: Period,
-    periods_left: u32,
-    current: Option<i64>,
-    /// By table, the most partitions in one snapshot of the current period.
-    tables: HashMap<&'a str, usize>,
+    limit: u32,
+    /// By table. The key `None` is for what is counted per database.
+    progress: HashMap<Option<&'a str>, Progress<'a>>,
 }
 
 impl<'a> Rule<'a> {
     /// A snapshot that does not count is kept as long as any other would be, but takes no other's place.
-    fn keeps(&mut self, one: &Candidate<'a>, period: i64, counts: bool) -> bool {
-        let is_new = self.current != Some(period);
-        if is_new && self.periods_left == 0 {
-            return false;
+    fn keeps(&mut self, table: Option<&'a TableSummary>, extent: Extent, period: i64, counts: bool) -> bool {
+        let progress = self.progress.entry(table.map(|table| &*table.name)).or_default();
+        let names = || table.into_iter().flat_map(|table| &table.partitions).map(|partition| &*partition.name);
+        let is_new = progress.current != Some(period);
+        let is_kept = match is_new {
+            true => progress.periods < self.limit,
+            false => !progress.is_whole && names().any(|name| !progress.partitions.contains(name)),
+        };
+        if counts && is_new && is_kept {
+            *progress = Progress { periods: progress.periods + 1, current: Some(period), ..Progress::default() };
         }
-        let is_kept =
-            is_new || one.tables.iter().any(|table| !seems_whole(&self.tables, table, table.partitions.len()));
-        if counts && is_new {
-            (self.current, self.periods_left) = (Some(period), self.periods_left - 1);
-            self.tables.clear();
-        }
-        if counts {
-            note_sizes(&mut self.tables, one);
+        if counts && progress.current == Some(period) {
+            progress.partitions.extend(names());
+            progress.is_whole |= extent >= Extent::WholeTables;
         }
         is_kept
     }
 }
 
-/// What the later sound snapshots hold. The values are the positions of the newest that hold it.
+/// A table, or with a second name one of its partitions.
+type Object<'a> = (&'a str, Option<&'a str>);
+
+/// What the later snapshots show.
 #[derive(Default)]
 struct Later<'a> {
-    without_tables: Option<usize>,
-    tables: HashMap<&'a str, usize>,
-    partitions: HashMap<(&'a str, &'a str), usize>,
-    /// By table, the most partitions in one snapshot.
-    most_partitions: HashMap<&'a str, usize>,
-    /// When each partition still existed according to a later snapshot that is not sound.
-    seen_ms: HashMap<(&'a str, &'a str), u64>,
+    /// The position of the newest sound snapshot with each object, and with each meta.
+    holders: HashMap<Object<'a>, usize>,
+    metas: HashMap<&'a str, usize>,
+    /// When a snapshot, sound or not, last named each object.
+    seen_ms: HashMap<Object<'a>, u64>,
+    /// The time of the newest sound backup of each whole table, and under `None` of the whole database.
+    whole_ms: HashMap<Option<&'a str>, u64>,
 }
 
 impl<'a> Later<'a> {
     fn add(&mut self, at: usize, one: &Candidate<'a>) {
         for table in one.tables {
-            for key in table.partitions.iter().map(|partition| (&*table.name, &*partition.name)) {
-                match one.is_sound && one.has_data {
-                    true => _ = self.partitions.entry(key).or_insert(at),
-                    false => _ = self.seen_ms.entry(key).or_insert(one.time_ms),
+            for partition in table.partitions.iter().map(|partition| Some(&*partition.name)).chain([None]) {
+                self.seen_ms.entry((&table.name, partition)).or_insert(one.time_ms);
+                if one.is_sound && (one.has_data || partition.is_none()) {
+                    self.holders.entry((&table.name, partition)).or_insert(at);
                 }
             }
         }
-        if one.is_sound {
-            self.without_tables = self.without_tables.or(one.tables.is_empty().then_some(at));
-            one.tables.iter().for_each(|table| _ = self.tables.entry(&table.name).or_insert(at));
-            note_sizes(&mut self.most_partitions, one);
+        if let Some(meta) = one.meta.filter(|_| one.is_sound) {
+            self.metas.entry(meta).or_insert(at);
+        }
+        if one.is_sound && one.has_data && one.extent >= Extent::WholeTables && !one.tables.is_empty() {
+            let database = (one.extent == Extent::WholeDatabase).then_some(None);
+            for whole in one.tables.iter().map(|table| Some(&*table.name)).chain(database) {
+                self.whole_ms.entry(whole).or_insert(one.time_ms);
+            }
         }
     }
 
-    /// Whether the partitions of `table` that no later snapshot has were probably dropped. It once had `largest` partitions.
-    fn shows_drops(&self, table: &TableSummary, largest: usize) -> bool {
-        let shares = || table.partitions.iter().any(|one| self.partitions.contains_key(&(&*table.name, &*one.name)));
-        let is_as_large = self.most_partitions.get(&*table.name).is_some_and(|later| *later >= largest);
-        is_as_large || seems_whole(&self.most_partitions, table, largest) && shares()
+    /// When an object of `one` was last seen, if a whole backup has shown since then that it is gone.
+    fn dropped_after_ms(&self, object @ (table, partition): Object<'a>, one: &Candidate<'a>) -> Option<u64> {
+        let seen_ms = self.seen_ms.get(&object).copied().unwrap_or(one.time_ms);
+        (*self.whole_ms.get(&partition.and(Some(table)))? > seen_ms).then_some(seen_ms)
     }
 
-    /// `largest` has, for each of its tables, the most partitions in it or an earlier snapshot.
-    fn replace(&self, one: &Candidate<'a>, largest: &[usize], policy: &Policy) -> Result<Replaced, Reason> {
+    fn is_released(&self, object: Object<'a>, one: &Candidate<'a>, policy: &Policy) -> bool {
+        self.dropped_after_ms(object, one).is_some_and(|seen_ms| policy.may_release(seen_ms))
+    }
+
+    fn replace(&self, one: &Candidate<'a>, policy: &Policy) -> Result<Replaced, Reason> {
         let mut replaced = Replaced::default();
-        if one.tables.is_empty() || self.tables.is_empty() {
-            replaced.by.insert(self.without_tables.filter(|_| one.tables.is_empty()).ok_or(Reason::Newest)?);
+        if one.tables.is_empty() {
+            replaced.by.insert(*one.meta.and_then(|meta| self.metas.get(meta)).ok_or(Reason::Definitions)?);
+        } else if self.holders.is_empty() {
+            return Err(Reason::Newest);
         }
-        let is_old = |seen_ms: u64| {
-            policy.release_after_ms.is_some_and(|age_ms| policy.now_ms.saturating_sub(seen_ms) >= age_ms)
-        };
-        for (table, largest) in one.tables.iter().zip(largest) {
-            replaced.by.insert(*self.tables.get(&*table.name).ok_or_else(|| Reason::Table(table.name.clone()))?);
-            let looks_dropped = self.shows_drops(table, *largest);
+        // A snapshot without rows stays while it is the proof that a partition existed recently.
+        let is_recent = policy.release_after_ms.is_some() && !policy.may_release(one.time_ms);
+        for table in one.tables {
+            replaced
+                .by
+                .insert(*self.holders.get(&(&*table.name, None)).ok_or_else(|| Reason::Table(table.name.clone()))?);
             for partition in &table.partitions {
-                let key = (&*table.name, &*partition.name);
-                // A snapshot without rows stays while it is the proof that a partition existed recently.
-                let is_proof =
-                    policy.release_after_ms.is_some() && !is_old(one.time_ms) && !self.seen_ms.contains_key(&key);
-                match self.partitions.get(&key) {
-                    found if !one.has_data && (found.is_some() || !is_proof) => {}
+                let object = (&*table.name, Some(&*partition.name));
+                match self.holders.get(&object) {
+                    _ if !one.has_data && (!is_recent || self.seen_ms.contains_key(&object)) => {}
                     Some(at) => _ = replaced.by.insert(*at),
-                    None if looks_dropped && is_old(self.seen_ms.get(&key).copied().unwrap_or(one.time_ms)) => {
-                        replaced.released.push(format!("{}.{}", table.name, partition.name));
+                    None if self.is_released(object, one, policy) => {
+                        replaced.released.push(format!("{}.{}", table.name, partition.name))
                     }
                     None => {
-                        let (table, partition) = (table.name.clone(), partition.name.clone());
-                        return Err(Reason::Partition { table, partition, looks_dropped });
+                        let is_dropped = self.dropped_after_ms(object, one).is_some();
+                        return Err(Reason::Partition {
+                            table: table.name.clone(),
+                            partition: partition.name.clone(),
+                            is_dropped,
+                        });
                     }
                 }
             }
@@ -184,42 +230,44 @@ impl<'a> Later<'a> {
     }
 }
 
-/// Whether one of the later snapshots probably has the whole table, which once had `partitions`. An info does not say so,
-/// and a snapshot with fewer than half as many is taken for a backup of single partitions.
-fn seems_whole(most_partitions: &HashMap<&str, usize>, table: &TableSummary, partitions: usize) -> bool {
-    most_partitions.get(&*table.name).is_some_and(|later| 2 * later >= partitions)
-}
-
-fn note_sizes<'a>(most_partitions: &mut HashMap<&'a str, usize>, one: &Candidate<'a>) {
-    for table in one.tables.iter().filter(|_| one.has_data) {
-        let most = most_partitions.entry(&table.name).or_default();
-        *most = table.partitions.len().max(*most);
-    }
-}
-
 /// One decision for each snapshot of a database, in the same order. Of two with the same time, the later one is newer.
 pub(super) fn decide(series: &[Candidate<'_>], policy: &Policy) -> Vec<Decision> {
     let mut order: Vec<usize> = (0..series.len()).collect();
     order.sort_by_key(|at| Reverse((series[*at].time_ms, series[*at].is_sound, *at)));
-    let (mut largest, mut so_far) = (vec![Vec::new(); series.len()], HashMap::new());
-    for at in order.iter().rev() {
-        note_sizes(&mut so_far, &series[*at]);
-        largest[*at] = series[*at].tables.iter().map(|table| so_far.get(&*table.name).copied().unwrap_or(0)).collect();
-    }
-    let rule = |&(period, periods_left)| Rule { period, periods_left, current: None, tables: HashMap::new() };
-    let mut rules: Vec<Rule<'_>> = policy.rules.iter().map(rule).collect();
+    let mut rules =
+        Vec::from_iter(policy.rules.iter().map(|&(period, limit)| Rule { period, limit, progress: HashMap::new() }));
     let (mut decisions, mut later) = (vec![Decision::Keep(Reason::InFuture); series.len()], Later::default());
+    let (has_tables, mut best_copies) = (series.iter().any(|one| !one.tables.is_empty()), HashMap::new());
     for at in order.into_iter().filter(|at| series[*at].time_ms <= policy.now_ms.saturating_add(MAX_SKEW_MS)) {
         let (one, mut kept_by) = (&series[at], None);
+        let best = *best_copies.entry(one.backup).or_insert(at);
+        if best != at {
+            decisions[at] = match &decisions[best] {
+                Decision::Keep(_) if series[best].is_sound => {
+                    Decision::Replace(Replaced { by: [best].into(), released: Vec::new() })
+                }
+                same => same.clone(),
+            };
+            continue;
+        }
         let counts = one.is_sound && one.has_data;
         for rule in &mut rules {
             let period = period_of(rule.period, one.time_ms, &policy.zone).unwrap_or(at as i64);
-            let keeps = rule.keeps(one, period, counts);
+            let mut keeps = false;
+            if rule.period == Period::Snapshot || one.tables.is_empty() {
+                // Backups of functions must not push out those of tables.
+                let is_aside = rule.period == Period::Snapshot && has_tables && one.tables.is_empty();
+                keeps = rule.keeps(None, one.extent, period, counts && !is_aside);
+            } else {
+                for table in one.tables.iter().filter(|table| !later.is_released((&table.name, None), one, policy)) {
+                    keeps |= rule.keeps(Some(table), one.extent, period, counts);
+                }
+            }
             kept_by = kept_by.or(keeps.then_some(rule.period));
         }
         decisions[at] = match kept_by {
             Some(period) => Decision::Keep(if counts { Reason::Rule(period) } else { Reason::Recent }),
-            None => later.replace(one, &largest[at], policy).map_or_else(Decision::Keep, Decision::Replace),
+            None => later.replace(one, policy).map_or_else(Decision::Keep, Decision::Replace),
         };
         later.add(at, one);
     }

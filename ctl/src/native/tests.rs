@@ -1,5 +1,5 @@
 //! Fuzzes the parsers, and stops the commands at each of their requests. The repositories come from
-//! `tests/native/generate.py`, which shares no code with the product; `tests/native/test_native.py` tests the program itself.
+//! `tests/native/generate.py`, which shares no code with the product; the tests beside it run the program itself.
 
 use super::format::info::{self, Product};
 use super::format::{layout, tablet};
@@ -7,8 +7,10 @@ use super::meter::Meter;
 use super::retention::Policy;
 use super::run::Options;
 use super::source::Source;
+use super::vault::Catalog;
 use super::{inspect, run, write_back};
 use crate::cli::VerifyMode;
+use crate::repository::backups::Choice;
 use crate::repository::{Outcome, Verdict};
 use bytes::Bytes;
 use coffer_repo::period::Period;
@@ -79,17 +81,38 @@ fn has_info(files: &Files) -> bool {
 fn options(keep_last: Option<u32>, delete_source: bool) -> Options {
     let rules = Vec::from_iter(keep_last.map(|count| (Period::Snapshot, count)));
     let policy = Policy { rules, release_after_ms: None, zone: jiff::tz::TimeZone::UTC, now_ms: u64::MAX };
-    Options { labels: Vec::new(), policy, delete_after_ms: delete_source.then_some(0), dry_run: false }
+    Options {
+        labels: Vec::new(),
+        policy,
+        delete_after_ms: delete_source.then_some(0),
+        dry_run: false,
+        declared: Default::default(),
+        read_back_ms: None,
+        max_age_ms: None,
+        ignored: Vec::new(),
+        taken: Vec::new(),
+        verifies_taken: false,
+    }
 }
 
 async fn vault(source: &Arc<dyn Store>, vault: &Repository, options: &Options) -> Result<Outcome> {
-    Box::pin(run::run(&Source::open(Arc::clone(source), None, Meter::new()).await?, vault, options)).await
+    let source = Source::open(Arc::clone(source), None, Meter::new()).await?;
+    Ok(Box::pin(run::run(&source, vault, options)).await?.into_outcome(false))
 }
 
 async fn restore(vault: &Repository, label: &str, store: &Arc<dyn Store>) -> Result<Outcome> {
     let (store, location) = (Arc::clone(store), "file:///".to_owned());
-    let target = write_back::Target { store, location, properties: BTreeMap::new(), repository: None };
-    Box::pin(write_back::run(vault, &write_back::choose(vault, label, None).await?, &target, &Meter::new())).await
+    let target = write_back::Target {
+        store,
+        location,
+        properties: BTreeMap::new(),
+        repository: None,
+        only_needed: false,
+        dry_run: false,
+    };
+    let choice = Choice { label, timestamp: None, source: None };
+    let stored = write_back::choose(vault, &Catalog::read(vault).await?, choice).await?;
+    Box::pin(write_back::run(vault, &write_back::Plan::of_snapshot(stored, &[])?, &target, &Meter::new())).await
 }
 
 async fn restored(vault: &Repository, label: &str) -> Files {
@@ -227,10 +250,9 @@ async fn rot_in_the_newest_copy_keeps_an_older_snapshot_that_shares_its_pack() {
         vault(&source, &safe, &Options { labels: vec![label.to_owned()], ..options(None, false) }).await.unwrap();
     }
     rot_newest_segment(&*storage, &original).await;
-    assert_eq!(vault(&source, &safe, &options(Some(1), false)).await.unwrap().verdict, Verdict::Damaged);
-    assert_eq!(restored(&safe, "snap_1").await, of_label(&original, "snap_1"));
     let healing = vault(&source, &safe, &options(Some(1), false)).await.unwrap();
-    assert_eq!(healing.json["snapshots"][1]["action"], "stored", "{}", healing.text);
+    assert!(healing.text.contains("warning: repaired"), "{}", healing.text);
+    assert_eq!(restored(&safe, "snap_1").await, of_label(&original, "snap_1"));
     assert_eq!(vault(&source, &safe, &options(Some(1), false)).await.unwrap().verdict, Verdict::Done);
     assert_eq!(restored(&safe, "snap_2").await, of_label(&original, "snap_2"));
     assert_eq!(safe.labels().await.unwrap().len(), 1);
@@ -345,7 +367,7 @@ async fn parsers_survive_mutated_input_and_yield_only_safe_names() {
             files.extend(header.unwrap_or_default().files);
         }
         assert!(files.iter().all(|file| !file.contains('/') && file != ".."), "seed {seed}");
-        if let Ok(found) = info::parse(&bytes, "") {
+        if let Ok(found) = info::parse(bytes.clone(), "") {
             parsed[2] += 1;
             assert!(found.backup.tables.iter().all(|table| !table.name.contains(char::is_control)), "seed {seed}");
         }

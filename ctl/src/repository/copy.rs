@@ -1,5 +1,6 @@
 //! `repository copy`: COPY SNAPSHOT and COPY REPOSITORY in this process.
 
+use super::backups::{self, Choice, Native};
 use super::outcome::{Outcome, Verdict, size};
 use super::{open, snapshot};
 use crate::cli::CopyArgs;
@@ -15,19 +16,31 @@ use serde_json::json;
 const LEASE_MS: u64 = 120_000;
 
 pub(super) async fn run(source: &Repository, args: &CopyArgs) -> Result<Outcome> {
-    let mut labels = args.snapshots.clone();
+    let mut labels = Vec::new();
+    for label in &args.snapshots {
+        let choice = Choice { label, timestamp: args.timestamp.as_deref(), source: args.source.as_deref() };
+        labels.extend(snapshot::matching(source, choice).await?.into_iter().map(|one| one.entry.label));
+    }
     labels.sort();
     labels.dedup();
-    for label in &labels {
-        snapshot::matching(source, label, None).await?;
-    }
     let (name, may_be_plain) = (&source.info().name, !source.is_encrypted() || args.decrypt);
-    let new = open::NewTarget { name, passphrase: None, may_be_plain, dry_run: args.dry_run };
-    let target = open::target(&args.to.with(&args.at), new).await?;
-    let copier = Copier::new(source, &target, (!labels.is_empty()).then_some(&labels[..]));
+    let new =
+        open::NewTarget { name, passphrase: None, may_be_plain, dry_run: args.dry_run, purpose: open::Purpose::Copy };
+    let (target, _) = open::target(&args.to.with(&args.at), new).await?;
+    Ok(outcome(&copy_labels(source, &target, &labels, args.dry_run).await?, &target, args.dry_run))
+}
+
+/// Copies the snapshots with these labels, or the whole repository if there are none.
+pub(crate) async fn copy_labels(
+    source: &Repository,
+    target: &Repository,
+    labels: &[String],
+    dry_run: bool,
+) -> Result<Report> {
+    let copier = Copier::new(source, target, (!labels.is_empty()).then_some(labels));
     let bar = progress::spinner("comparing the repositories").with_finish(ProgressFinish::AndClear);
     let mut report = copier.estimate().await?;
-    if !args.dry_run {
+    if !dry_run {
         bar.set_message("copying packs");
         progress::set_bytes(
             &bar,
@@ -38,11 +51,32 @@ pub(super) async fn run(source: &Repository, args: &CopyArgs) -> Result<Outcome>
         let leases =
             Leases::new(&PackPrefix::random().to_string(), "cofferctl repository copy".to_owned(), LEASE_MS, true);
         let copied = Policy::STORE.run(|| copier.run(&mover, &leases)).await;
-        let released = leases.release(source, &target, copied.as_ref().is_ok_and(|done| done.error().is_none())).await;
+        let released = leases.release(source, target, copied.as_ref().is_ok_and(|done| done.error().is_none())).await;
         report = copied?;
         report.warnings.extend(released.err().map(|error| format!("a lease may stay until it expires: {error}")));
     }
-    Ok(outcome(&report, &target, args.dry_run))
+    for entry in report.entries.iter_mut().filter(|entry| entry.failed_with(ErrorKind::AlreadyExists)) {
+        if has_other_copy(source, target, entry).await? {
+            (entry.error, entry.was_present) = (None, true);
+        }
+    }
+    Ok(report)
+}
+
+/// Whether the target has the same native backup under the same name, from an earlier time that the source stored it.
+async fn has_other_copy(source: &Repository, target: &Repository, entry: &Entry) -> Result<bool> {
+    let intact = async |vault| {
+        let mut listed = backups::family(vault, &entry.label).await?.into_iter();
+        let found = listed.find(|one| {
+            (&one.entry.label, &one.entry.timestamp) == (&entry.label, &entry.timestamp)
+                && one.health.damage().is_none()
+        });
+        Result::Ok(
+            found.as_ref().and_then(Native::of).map(|one| (one.source, one.label, one.info, one.listing, one.problem)),
+        )
+    };
+    let own: Result<_> = intact(source).await;
+    Ok(own?.zip(intact(target).await?).is_some_and(|(own, other)| own == other))
 }
 
 fn outcome(report: &Report, target: &Repository, dry_run: bool) -> Outcome {

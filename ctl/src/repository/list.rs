@@ -1,5 +1,6 @@
 //! `repository list`: one row per snapshot, from the `__info_` objects and the recorded results of VERIFY jobs.
 
+use super::backups::Native;
 use super::outcome::{Outcome, Verdict, size};
 use crate::client::progress;
 use crate::screen;
@@ -7,7 +8,7 @@ use coffer_repo::layout::timestamp_text;
 use coffer_repo::{Content, Listed, Repository, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::Result;
 use indicatif::ProgressFinish;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::json;
 
 const HEADER: [&str; 9] = ["snapshot", "timestamp", "status", "database", "type", "size", "new", "held", "verified"];
@@ -32,21 +33,11 @@ pub(super) struct Row {
     pub(super) native: Option<Native>,
 }
 
-/// What a backup of Doris or StarRocks was called there, and what its check found when it was stored.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Native {
-    pub(super) product: String,
-    pub(super) label: String,
-    pub(super) info: String,
-    status: String,
-    problem: Option<String>,
-}
-
 impl Row {
     pub(super) fn new(listed: &Listed) -> Row {
         let summary = listed.summary.as_ref();
         let damage = listed.damage.as_ref().map(ToString::to_string).or(listed.health.damage().map(str::to_owned));
-        let native: Option<Native> = summary.and_then(|one| serde_json::from_str(one.native_description()?).ok());
+        let native = Native::of(listed);
         let status = match listed.entry.status {
             _ if damage.is_some() => "damaged",
             SnapshotStatus::Complete if summary.is_some_and(|one| one.native_problem().is_some()) => "unsound",
@@ -93,6 +84,7 @@ impl Row {
             self.bytes.zip(self.reused_bytes).map(|(all, reused)| size(all - reused)).unwrap_or_default(),
             if self.held { "yes" } else { "no" }.to_owned(),
             self.verified_ms.map_or_else(|| "never".to_owned(), timestamp_text),
+            self.native.as_ref().map(|one| one.source.escape_debug().to_string()).unwrap_or_default(),
         ]
     }
 }
@@ -109,7 +101,9 @@ fn kind(summary: &SnapshotSummary) -> &'static str {
 
 /// Formats the rows as a table, followed by one line for each damaged snapshot.
 pub(super) fn text(rows: &[Row]) -> String {
-    let mut lines = vec![screen::table(&HEADER, &rows.iter().map(Row::cells).collect::<Vec<_>>())];
+    let header =
+        Vec::from_iter(HEADER.into_iter().chain(rows.iter().any(|row| row.native.is_some()).then_some("source")));
+    let mut lines = vec![screen::table(&header, &rows.iter().map(Row::cells).collect::<Vec<_>>())];
     lines.extend(rows.iter().filter_map(|row| Some(format!("{}: {}", row.snapshot, row.damage.as_ref()?))));
     lines.extend(
         rows.iter().filter_map(|row| Some(format!("{}: {}", row.snapshot, row.native.as_ref()?.problem.as_ref()?))),

@@ -1,10 +1,12 @@
 //! `cofferctl repository`: commands that access a repository's storage directly, without a cluster.
 
+pub(crate) mod backups;
 mod copy;
 mod export;
 mod list;
 mod open;
 mod outcome;
+mod pasted;
 mod points;
 mod properties;
 mod remove;
@@ -12,10 +14,13 @@ mod show;
 mod snapshot;
 mod verify;
 
-pub(crate) use open::{NewTarget, passphrase_from_environment, plain_store, repository as open, target};
+pub(crate) use copy::copy_labels;
+pub(crate) use open::{
+    NewTarget, PlainStore, Purpose, exists, passphrase_from_environment, plain_store, repository as open, target,
+};
 pub(crate) use outcome::{Outcome, Verdict, size};
-pub(crate) use remove::log;
-pub(crate) use verify::finding;
+pub(crate) use remove::{log, open_locking};
+pub(crate) use verify::{finding, outcome as verification_outcome};
 
 use crate::cli::{LocationArgs, Output, RepositoryCommand};
 use crate::{interrupt, screen};
@@ -40,7 +45,10 @@ pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
 pub(crate) async fn finish(output: Output, command: impl Future<Output = Result<Outcome>>) -> ExitCode {
     match interrupt::run_until_signal(command).await {
         Ok(outcome) => {
-            screen::stdout_line(&if output == Output::Json { outcome.json.to_string() } else { outcome.text });
+            let text = if output == Output::Json { outcome.json.to_string() } else { outcome.text };
+            if !text.is_empty() {
+                screen::stdout_line(&text);
+            }
             outcome.verdict.into()
         }
         Err(error) => {
@@ -68,7 +76,7 @@ async fn execute(command: &RepositoryCommand, at: &LocationArgs) -> Result<Outco
     }
 }
 
-fn verdict(error: &Error) -> Verdict {
+pub(crate) fn verdict(error: &Error) -> Verdict {
     match error.kind() {
         _ if error.reason() == Some(Reason::EncryptionKey) => Verdict::WrongKey,
         ErrorKind::Invalid | ErrorKind::NotSupported => Verdict::WrongRequest,

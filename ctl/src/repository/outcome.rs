@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 /// How a command ended. The values are exit codes; 3 is used by `migrate`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Verdict {
     Done = 0,
     Failed = 1,

@@ -44,6 +44,9 @@ pub(super) async fn run(repository: &Repository) -> Result<Outcome> {
     text.extend(
         (unreadable > 0).then(|| format!("\nunreadable snapshots: {unreadable}; see cofferctl repository list")),
     );
+    if listed.iter().filter_map(|one| one.summary.as_ref()).any(|summary| summary.is_native()) {
+        text.push_str("\nfor the backups of Doris or StarRocks here, see cofferctl repository list");
+    }
     let is_damaged = |point: &&RecoveryPoint| point.damage.is_some() || matches!(point.ending, Some(Ending::Damage(_)));
     Ok(Outcome {
         text,

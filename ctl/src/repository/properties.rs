@@ -1,5 +1,6 @@
 //! Collects properties from files, the environment and arguments. Errors never contain a value.
 
+use super::pasted;
 use crate::cli::LocationArgs;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ pub(super) fn collect(args: &LocationArgs) -> Result<BTreeMap<String, String>> {
         let (key, value) = pair(text).ok_or_else(|| Error::invalid("write --property as KEY=VALUE"))?;
         properties.insert(key, value);
     }
+    // A statement of Doris may have this property, which concerns only its own CREATE REPOSITORY.
+    properties.remove("delete_if_exists");
     Ok(properties)
 }
 
@@ -38,12 +41,21 @@ fn read(path: &Path) -> Result<String> {
     Ok(text)
 }
 
+/// A file may have both KEY=VALUE lines and text from CREATE REPOSITORY. The former win.
 fn parse_file(text: &str, path: &Path) -> Result<Vec<(String, String)>> {
-    let lines = (1..)
-        .zip(text.trim_start_matches('\u{feff}').lines())
-        .filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
-    let malformed = |number: u32| Error::invalid(format!("{}, line {number}: write it as KEY=VALUE", path.display()));
-    lines.map(|(number, line)| pair(line).ok_or_else(|| malformed(number))).collect()
+    let (mut plain, mut sql) = (Vec::new(), String::new());
+    let is_bare = |key: &str| !key.starts_with(['#', '-']) && !key.contains(['"', '\'', '(', ' ']);
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        match pair(line).filter(|(key, _)| is_bare(key)) {
+            Some(property) => plain.push(property),
+            None => sql.push_str(line),
+        }
+        sql.push('\n');
+    }
+    let malformed = |number| {
+        Error::invalid(format!("{}, line {number}: write it as KEY=VALUE, or as \"key\" = \"value\"", path.display()))
+    };
+    Ok([pasted::parse(&sql).map_err(malformed)?, plain].concat())
 }
 
 /// Parses `KEY=VALUE`. The value is not trimmed, because a passphrase may begin or end with a space.

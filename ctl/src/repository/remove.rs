@@ -1,12 +1,15 @@
 //! `repository hold`, `drop` and `prune`: ALTER SNAPSHOT, DROP SNAPSHOT and PRUNE REPOSITORY in this process.
 
+use super::backups::{self, Native};
 use super::outcome::{Outcome, Verdict, size};
-use super::snapshot;
-use crate::cli::{HoldArgs, PruneArgs, ShowArgs};
+use super::{open, snapshot};
+use crate::cli::{HoldArgs, LocationArgs, PruneArgs, ShowArgs};
 use crate::client::progress;
 use coffer_repo::log::Note;
-use coffer_repo::{DropPlan, Dropper, PruneItem, Remover, Repository, SnapshotId, SnapshotSummary};
-use coffer_stdx::Result;
+use coffer_repo::{
+    DropPlan, Dropper, Listed, PruneItem, Remover, Repository, SnapshotId, SnapshotStatus, SnapshotSummary,
+};
+use coffer_stdx::{Error, Result};
 use futures::future::BoxFuture;
 use indicatif::ProgressFinish;
 use serde_json::json;
@@ -26,6 +29,11 @@ async fn locking(repository: &Repository) -> Repository {
         Ok(adopted @ Some(_)) => repository.clone().with_adopted_lock(adopted),
         _ => repository.clone(),
     }
+}
+
+/// Opens a repository for writes that get its Object Lock.
+pub(crate) async fn open_locking(at: &LocationArgs) -> Result<Repository> {
+    Ok(locking(&open::repository(at).await?).await)
 }
 
 /// A running `repository drop`. Without a cluster, only leases tell of jobs.
@@ -73,35 +81,93 @@ fn outcome(done: String, mut json: serde_json::Value, warnings: &[String]) -> Ou
     Outcome { text: lines.join("\n"), json, verdict: Verdict::Done }
 }
 
+/// Reports on the first of `ids`, which are copies of one backup.
+fn json_of(ids: &[SnapshotId], key: &str, value: bool) -> serde_json::Value {
+    let copies = Vec::from_iter(ids.iter().map(SnapshotId::label));
+    json!({"snapshot": ids[0].label(), "timestamp": ids[0].timestamp(), key: value, "copies": copies})
+}
+
+fn ids_of(listed: &[Listed]) -> Result<Vec<SnapshotId>> {
+    listed.iter().map(|one| SnapshotId::new(&one.entry.label, &one.entry.timestamp)).collect()
+}
+
 pub(super) async fn hold(repository: &Repository, args: &HoldArgs) -> Result<Outcome> {
-    let entry = snapshot::only(repository, &args.of).await?.entry;
-    let id = SnapshotId::new(&entry.label, &entry.timestamp)?;
-    let mut note = Note::new(if args.release { "RELEASE" } else { "HOLD" }, id.label(), "By cofferctl".to_owned());
-    note.weakens = args.release;
-    let (held, logged) = locking(repository).await.noting(note, &id, repository.set_hold(&id, !args.release)).await;
-    held?;
-    let done = format!("snapshot {id} is {} hold", if args.release { "not on" } else { "on" });
-    let json = json!({"snapshot": id.label(), "timestamp": id.timestamp(), "held": !args.release});
-    Ok(outcome(done, json, log_warning(logged).as_slice()))
+    let (ids, log) = (ids_of(&snapshot::only(repository, &args.of).await?)?, locking(repository).await);
+    let (mut done, mut warnings) = (Vec::new(), Vec::new());
+    for id in &ids {
+        let mut note = Note::new(if args.release { "RELEASE" } else { "HOLD" }, id.label(), "By cofferctl".to_owned());
+        note.weakens = args.release;
+        let (held, logged) = log.noting(note, id, repository.set_hold(id, !args.release)).await;
+        held?;
+        warnings.extend(log_warning(logged));
+        done.push(format!("snapshot {id} is {} hold", if args.release { "not on" } else { "on" }));
+    }
+    Ok(outcome(done.join("\n"), json_of(&ids, "held", !args.release), &warnings))
 }
 
 pub(super) async fn drop(repository: &Repository, args: &ShowArgs) -> Result<Outcome> {
-    let plan = DropPlan::of(&repository.snapshots_of(&args.snapshot).await?, args.timestamp.as_deref())?;
-    let [id] = &plan.targets[..] else {
-        // This explains a missing, unreadable or ambiguous snapshot.
-        if !plan.are_unfinished {
-            snapshot::only(repository, args).await?;
-        }
-        return Err(coffer_stdx::Error::invalid(format!(
-            "label '{}' has several snapshots; choose with --timestamp",
-            args.snapshot
-        )));
+    let copies = backups::copies(repository, snapshot::choice(args)).await?;
+    let (ids, mut warnings) = match copies.is_empty() {
+        true => (vec![plain_target(repository, args).await?], Vec::new()),
+        false => native_targets(repository, copies, &args.snapshot).await?,
     };
     let _bar = progress::spinner("dropping").with_finish(ProgressFinish::AndClear);
-    let by = Tool { log: locking(repository).await, weakens: !plan.are_unfinished };
-    let warnings = Box::pin(repository.drop_planned(&plan, &by)).await?;
-    let json = json!({"snapshot": id.label(), "timestamp": id.timestamp(), "dropped": true});
-    Ok(outcome(format!("dropped snapshot {id}"), json, &warnings))
+    for id in &ids {
+        let mut entries = repository.snapshots_of(id.label()).await?;
+        entries.retain(|one| {
+            one.timestamp == id.timestamp() || args.timestamp.is_none() && one.status == SnapshotStatus::Incomplete
+        });
+        let plan = DropPlan::of(&entries, None)?;
+        let by = Tool { log: locking(repository).await, weakens: !plan.are_unfinished };
+        warnings.extend(Box::pin(repository.drop_planned(&plan, &by)).await?);
+    }
+    let done = Vec::from_iter(ids.iter().map(|id| format!("dropped snapshot {id}"))).join("\n");
+    Ok(outcome(done, json_of(&ids, "dropped", true), &warnings))
+}
+
+async fn plain_target(repository: &Repository, args: &ShowArgs) -> Result<SnapshotId> {
+    let plan = DropPlan::of(&repository.snapshots_of(&args.snapshot).await?, args.timestamp.as_deref())?;
+    if let ([id], None) = (&plan.targets[..], &args.source) {
+        return Ok(id.clone());
+    }
+    // This explains a missing, unreadable or ambiguous snapshot.
+    if !plan.are_unfinished {
+        snapshot::only(repository, args).await?;
+    }
+    Err(Error::invalid(format!("label '{}' has several snapshots; choose with --timestamp", args.snapshot)))
+}
+
+/// All copies of a backup go, unless `label` names a damaged or unsound one beside a good one, or has the vault's suffix.
+async fn native_targets(
+    vault: &Repository,
+    mut copies: Vec<Listed>,
+    label: &str,
+) -> Result<(Vec<SnapshotId>, Vec<String>)> {
+    if copies.iter().any(|one| one.held) {
+        return Err(Error::conflict(format!(
+            "cannot drop snapshot '{label}': it is on hold. Release it first with `cofferctl repository hold --release`"
+        )));
+    }
+    let is_good =
+        |one: &Listed| one.health.damage().is_none() && Native::of(one).is_some_and(|native| native.problem.is_none());
+    // A copy whose info is unreadable is known only by its time.
+    let mut named = backups::family(vault, label).await?;
+    named.retain(|one| one.entry.label == label);
+    named.retain(|one| {
+        one.entry.timestamp == copies[0].entry.timestamp
+            && (one.damage.is_some() || copies.iter().any(|copy| copy.entry == one.entry))
+    });
+    let is_single = |one: &Listed| {
+        Native::of(one).is_none_or(|native| native.label != label) || !is_good(one) && copies.iter().any(is_good)
+    };
+    if !named.iter().any(is_single) {
+        return Ok((ids_of(&copies)?, Vec::new()));
+    }
+    copies.retain(|one| one.entry.label != label);
+    Ok((
+        ids_of(&named)?,
+        copies.iter().map(|one| format!("the backup's other copy, {}, stays", one.entry.label)).collect(),
+    ))
 }
 
 pub(super) async fn prune(repository: &Repository, args: &PruneArgs) -> Result<Outcome> {

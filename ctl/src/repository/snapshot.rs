@@ -1,11 +1,26 @@
 //! Finds the snapshot that the options name.
 
+use super::backups::{self, Choice};
 use crate::cli::ShowArgs;
 use coffer_repo::{Listed, Repository, SnapshotInfo, SnapshotMeta, SnapshotStatus};
 use coffer_stdx::{Error, ErrorKind, Result};
 
-/// The committed snapshots with this label and timestamp; fails if there are none. The snapshots may be damaged.
-pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Option<&str>) -> Result<Vec<Listed>> {
+pub(super) fn choice(args: &ShowArgs) -> Choice<'_> {
+    Choice { label: &args.snapshot, timestamp: args.timestamp.as_deref(), source: args.source.as_deref() }
+}
+
+/// The copies of a native backup, or else the committed snapshots with this label and timestamp. Fails if there are none.
+/// The snapshots may be damaged.
+pub(super) async fn matching(repository: &Repository, choice: Choice<'_>) -> Result<Vec<Listed>> {
+    let (Choice { label, timestamp, source }, copies) = (choice, backups::copies(repository, choice).await?);
+    if !copies.is_empty() {
+        return Ok(copies);
+    }
+    if let Some(source) = source {
+        return Err(Error::invalid(format!(
+            "there is no such snapshot '{label}' from source '{source}'; see `cofferctl repository list`"
+        )));
+    }
     let (mut found, strays) = repository.overview(Some(label)).await?;
     found.retain(|Listed { entry, .. }| {
         entry.status != SnapshotStatus::Incomplete && timestamp.is_none_or(|wanted| wanted == entry.timestamp)
@@ -22,20 +37,25 @@ pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Op
     Ok(found)
 }
 
-/// The single snapshot that the options select. It may be damaged.
-pub(super) async fn only(repository: &Repository, args: &ShowArgs) -> Result<Listed> {
-    let mut found = matching(repository, &args.snapshot, args.timestamp.as_deref()).await?;
-    if found.len() > 1 {
+/// The single snapshot that the options select, or the copies of the single native backup.
+pub(super) async fn only(repository: &Repository, args: &ShowArgs) -> Result<Vec<Listed>> {
+    let found = matching(repository, choice(args)).await?;
+    if found.len() > 1 && backups::Native::of(&found[0]).is_none() {
         let times: Vec<&str> = found.iter().map(|listed| listed.entry.timestamp.as_str()).collect();
         let (label, times) = (&args.snapshot, times.join(", "));
         return Err(Error::invalid(format!("label '{label}' has several snapshots; choose with --timestamp: {times}")));
     }
-    Ok(found.remove(0))
+    Ok(found)
+}
+
+/// The copy that has `label` in the repository, or else the best.
+pub(super) fn named(mut copies: Vec<Listed>, label: &str) -> Listed {
+    copies.swap_remove(copies.iter().position(|one| one.entry.label == label).unwrap_or(0))
 }
 
 /// Like [`only`], with the snapshot's info.
 pub(super) async fn find(repository: &Repository, args: &ShowArgs) -> Result<(Listed, SnapshotInfo)> {
-    let listed = only(repository, args).await?;
+    let listed = named(only(repository, args).await?, &args.snapshot);
     let id = coffer_repo::SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
     Ok((listed, repository.read_info(&id).await?))
 }

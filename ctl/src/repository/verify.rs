@@ -1,5 +1,6 @@
 //! `repository verify`: the checks of VERIFY, in this process. The result is recorded only with `--record`.
 
+use super::backups::{Choice, Native};
 use super::outcome::{Outcome, Verdict, size};
 use super::snapshot;
 use crate::cli::{VerifyArgs, VerifyMode};
@@ -25,7 +26,7 @@ impl Observer for Progress {
 }
 
 pub(super) async fn run(repository: &Repository, args: &VerifyArgs) -> Result<Outcome> {
-    let (depth, mode) = (if args.mode == VerifyMode::Full { Depth::Full } else { Depth::Quick }, args.mode.name());
+    let depth = if args.mode == VerifyMode::Full { Depth::Full } else { Depth::Quick };
     let selection = match args.sample {
         Some(_) if depth == Depth::Quick => return Err(Error::invalid("--sample needs --mode full")),
         Some(parts_per_million) => Selection::Sample { parts_per_million, salt: coffer_stdx::time::now_ms() },
@@ -33,8 +34,10 @@ pub(super) async fn run(repository: &Repository, args: &VerifyArgs) -> Result<Ou
     };
     let scope = match &args.snapshot {
         Some(label) => {
-            snapshot::matching(repository, label, args.timestamp.as_deref()).await?;
-            Scope::Label { label: label.clone(), timestamp: args.timestamp.clone() }
+            let choice = Choice { label, timestamp: args.timestamp.as_deref(), source: args.source.as_deref() };
+            let found = snapshot::named(snapshot::matching(repository, choice).await?, label);
+            let is_single = args.timestamp.is_some() || Native::of(&found).is_some();
+            Scope::Label { label: found.entry.label, timestamp: is_single.then_some(found.entry.timestamp) }
         }
         None => Scope::Repository,
     };
@@ -44,10 +47,18 @@ pub(super) async fn run(repository: &Repository, args: &VerifyArgs) -> Result<Ou
         true => repository.verify_and_record(&request, &bar).await?,
         false => repository.verify(&request, &bar).await?,
     };
+    Ok(outcome(repository, &report, args.mode))
+}
+
+pub(crate) fn outcome(repository: &Repository, report: &Report, mode: VerifyMode) -> Outcome {
     let mut json = json!(report);
     json["repository"] = json!(repository.info().name);
-    json["mode"] = json!(mode);
-    Ok(Outcome { text: text(&report, mode), json, verdict: Verdict::damaged_if(report.damaged_objects > 0) })
+    json["mode"] = json!(mode.name());
+    let verdict = match report.damaged_objects {
+        0 if report.is_unrecorded() => Verdict::Failed,
+        count => Verdict::damaged_if(count > 0),
+    };
+    Outcome { text: text(report, mode.name()), json, verdict }
 }
 
 fn text(report: &Report, mode: &str) -> String {

@@ -1,4 +1,4 @@
-//! `cofferctl native` on real stores, and its snapshots in a cluster. `tests/native/test_native.py` has the rules.
+//! `cofferctl native` on real stores, and its snapshots in a cluster. The tests in `tests/native` have the rules.
 
 use anyhow::ensure;
 use coffer_stdx::testing::server;

@@ -2,9 +2,11 @@
 
 use super::layout::{STARROCKS_ROOT, TabletPath};
 use coffer_repo::{PartitionSummary, TableSummary};
-use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
+use serde_json::value::RawValue;
+use std::ops::Range;
+
 use std::fmt::{self, Write};
 use std::marker::PhantomData;
 
@@ -16,6 +18,10 @@ const MAX_VALUES: usize = 16_000_000;
 const MAX_NAME_BYTES: usize = 4_096;
 /// The last millisecond of the year 9998.
 const MAX_TIME_MS: u64 = 253_370_764_799_999;
+/// Stands for the database in a backup of StarRocks' external catalogs, which has none.
+pub(crate) const CATALOGS: &str = "(external catalogs)";
+/// Stands for the database if the info is not understood.
+pub(crate) const UNKNOWN_DATABASE: &str = "?";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Product {
@@ -61,23 +67,32 @@ pub(crate) struct Info {
     pub(crate) label: Option<String>,
     /// The tablets that must have a folder, sorted by path.
     pub(crate) tablets: Vec<Tablet>,
+    /// The JSON, which holds the file lists.
+    pub(crate) text: String,
 }
 
-/// File names in one allocation, because an info may list millions. Each ends with a NUL.
+/// Where [`Info::text`] lists a tablet's files. They are not copied, because an info may list millions.
 #[derive(Debug, Default)]
-pub(crate) struct FileList(Box<str>);
+pub(crate) struct FileList(Range<usize>);
 
 impl FileList {
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.split_terminator('\0')
+    /// `list` is a part of `text`.
+    fn within(text: &str, list: &RawValue) -> Result<FileList, String> {
+        serde_json::from_str::<Vec<String>>(list.get()).map_err(|error| format!("a tablet's file list: {error}"))?;
+        let start = list.get().as_ptr().addr() - text.as_ptr().addr();
+        Ok(FileList(start..start + list.get().len()))
+    }
+
+    pub(crate) fn names(&self, text: &str) -> Vec<String> {
+        serde_json::from_str(&text[self.0.clone()]).unwrap_or_default()
     }
 }
 
 #[derive(Deserialize)]
-struct RawInfo {
+struct RawInfo<'a> {
     name: Option<String>,
     database: String,
-    id: u64,
+    id: i64,
     backup_time: u64,
     backup_result: Option<String>,
     content: Option<String>,
@@ -86,7 +101,8 @@ struct RawInfo {
     major_version: Option<i64>,
     minor_version: Option<i64>,
     patch_version: Option<i64>,
-    backup_objects: Pairs<RawTable>,
+    #[serde(borrow)]
+    backup_objects: Pairs<RawTable<'a>>,
     new_backup_objects: Option<RawOthers>,
 }
 
@@ -103,24 +119,28 @@ struct RawView {
 }
 
 #[derive(Deserialize)]
-struct RawTable {
+struct RawTable<'a> {
     id: u64,
-    partitions: Option<Pairs<RawPartition>>,
+    #[serde(borrow)]
+    partitions: Option<Pairs<RawPartition<'a>>>,
 }
 
 #[derive(Deserialize)]
-struct RawPartition {
+struct RawPartition<'a> {
     id: u64,
     version: Option<i64>,
-    indexes: Option<Pairs<RawIndex>>,
+    #[serde(borrow)]
+    indexes: Option<Pairs<RawIndex<'a>>>,
     #[serde(rename = "subPartitions")]
-    sub_partitions: Option<Pairs<RawPartition>>,
+    #[serde(borrow)]
+    sub_partitions: Option<Pairs<RawPartition<'a>>>,
 }
 
 #[derive(Deserialize)]
-struct RawIndex {
+struct RawIndex<'a> {
     id: u64,
-    tablets: Option<Pairs<FileList>>,
+    #[serde(borrow)]
+    tablets: Option<Pairs<&'a RawValue>>,
     tablets_order: Option<Vec<RawId>>,
 }
 
@@ -140,11 +160,12 @@ fn pairs<T>(object: Option<Pairs<T>>) -> Vec<(String, T)> {
 }
 
 /// Parses an info. `root` is the name of the repository's folder. The error says why it is not understood.
-pub(crate) fn parse(bytes: &[u8], root: &str) -> Result<Info, String> {
+pub(crate) fn parse(bytes: Vec<u8>, root: &str) -> Result<Info, String> {
     if bytes.len() > MAX_VALUES && bytes.iter().filter(|byte| **byte == b',').count() > MAX_VALUES {
         return Err(format!("it has more than {MAX_VALUES} values"));
     }
-    let raw: RawInfo = serde_json::from_str(&text(bytes)).map_err(|error| error.to_string())?;
+    let text = text(bytes);
+    let raw: RawInfo<'_> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     if raw.backup_result.as_deref().is_some_and(|result| result != "succeed") {
         return Err("its backup_result is not 'succeed'".to_owned());
     }
@@ -156,31 +177,36 @@ pub(crate) fn parse(bytes: &[u8], root: &str) -> Result<Info, String> {
         Some("METADATA_ONLY") => false,
         Some(_) => return Err("its content is neither ALL nor METADATA_ONLY".to_owned()),
     };
+    let (database, database_id) = match (raw.database.strip_prefix("default_cluster:").unwrap_or(&raw.database), raw.id)
+    {
+        ("", -1) => (CATALOGS.to_owned(), 0),
+        (database, id) => (name(database, None)?, id.try_into().map_err(|_| "its id is negative")?),
+    };
     let backup = Backup {
         product: if raw.starrocks_meta_version.is_some() { Product::StarRocks } else { Product::of_root(root) },
         version: version(&raw),
-        database: name(raw.database.strip_prefix("default_cluster:").unwrap_or(&raw.database), None)?,
-        database_id: raw.id,
+        database,
+        database_id,
         time_ms: raw.backup_time,
         has_data,
         tables: Vec::new(),
     };
-    let mut info = Info { backup, label: raw.name, tablets: Vec::new() };
+    let mut info = Info { backup, label: raw.name, tablets: Vec::new(), text: String::new() };
     for (table_name, table) in raw.backup_objects.0 {
-        info.add_table(&table_name, table)?;
+        info.add_table(&table_name, table, &text)?;
     }
     for RawView { id, name: view } in raw.new_backup_objects.and_then(|others| others.views).unwrap_or_default() {
-        info.add_table(&view, RawTable { id, partitions: None })?;
+        info.add_table(&view, RawTable { id, partitions: None }, &text)?;
     }
     info.tablets.sort_unstable_by_key(|tablet| tablet.path);
     if info.tablets.windows(2).any(|pair| pair[0].path == pair[1].path) {
         return Err("it lists a tablet twice".to_owned());
     }
-    Ok(info)
+    Ok(Info { text, ..info })
 }
 
 impl Info {
-    fn add_table(&mut self, table_name: &str, table: RawTable) -> Result<(), String> {
+    fn add_table(&mut self, table_name: &str, table: RawTable<'_>, text: &str) -> Result<(), String> {
         let mut summary =
             TableSummary { id: table.id, name: name(table_name, Some(table.id))?, partitions: Vec::new() };
         for (partition_name, mut partition) in pairs(table.partitions) {
@@ -193,7 +219,7 @@ impl Info {
             for RawPartition { id, indexes, .. } in stored.into_iter().filter(|_| self.backup.has_data) {
                 for (_, index) in pairs(indexes) {
                     let (database, table, index_id) = (self.backup.database_id, table.id, index.id);
-                    self.tablets.extend(tablets_of(index)?.into_iter().map(|(tablet, files)| Tablet {
+                    self.tablets.extend(tablets_of(index, text)?.into_iter().map(|(tablet, files)| Tablet {
                         path: TabletPath { database, table, partition: id, index: index_id, tablet },
                         table: self.backup.tables.len() as u32,
                         partition: summary.partitions.len() as u32,
@@ -212,11 +238,11 @@ impl Info {
     }
 }
 
-fn tablets_of(index: RawIndex) -> Result<Vec<(u64, FileList)>, String> {
+fn tablets_of(index: RawIndex<'_>, text: &str) -> Result<Vec<(u64, FileList)>, String> {
     let number = |text: &str| text.parse::<u64>().map_err(|_| "a tablet id is not a number".to_owned());
     let mut tablets = Vec::new();
     for (id, files) in pairs(index.tablets) {
-        tablets.push((number(&id)?, files));
+        tablets.push((number(&id)?, FileList::within(text, files)?));
     }
     for id in index.tablets_order.unwrap_or_default() {
         let id = match id {
@@ -231,7 +257,7 @@ fn tablets_of(index: RawIndex) -> Result<Vec<(u64, FileList)>, String> {
     Ok(tablets)
 }
 
-fn version(raw: &RawInfo) -> Option<String> {
+fn version(raw: &RawInfo<'_>) -> Option<String> {
     let meta = raw.starrocks_meta_version.or(raw.meta_version).map(|version| format!("meta {version}"));
     let Some(major) = raw.major_version.filter(|major| *major > 0) else { return meta };
     let release = format!("{major}.{}.{}", raw.minor_version.unwrap_or(0), raw.patch_version.unwrap_or(0));
@@ -257,21 +283,34 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// The JVM writes in its default charset. Bytes that are not UTF-8 become `%XX`, so that different names stay different.
-fn text(bytes: &[u8]) -> Cow<'_, str> {
-    if let Ok(text) = std::str::from_utf8(bytes) {
-        return text.into();
-    }
+fn text(bytes: Vec<u8>) -> String {
+    let bytes = match String::from_utf8(bytes) {
+        Ok(text) => return text,
+        Err(error) => error.into_bytes(),
+    };
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
         chunk.invalid().iter().for_each(|byte| _ = write!(text, "%{byte:02X}"));
     }
-    text.into()
+    text
+}
+
+/// When StarRocks deletes a snapshot that was taken with a `ttl`, according to its info.
+pub(crate) fn expiry_ms(bytes: Vec<u8>) -> Option<u64> {
+    let text = text(bytes);
+    let fields: Pairs<&RawValue> = serde_json::from_str(&text).ok()?;
+    fields
+        .0
+        .iter()
+        .filter(|(key, _)| key.starts_with("expir"))
+        .find_map(|(_, value)| value.get().parse().ok())
+        .filter(|ms| *ms > 0)
 }
 
 /// The repository's name according to `__repo_info`.
 pub(crate) fn name_in_repo_info(bytes: &[u8]) -> Option<String> {
-    let parsed: serde_json::Value = serde_json::from_str(&text(bytes)).ok()?;
+    let parsed: serde_json::Value = serde_json::from_str(&text(bytes.to_vec())).ok()?;
     parsed.get("name")?.as_str().map(printable)
 }
 
@@ -290,27 +329,5 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Pairs<T> {
             }
         }
         deserializer.deserialize_map(Entries(PhantomData))
-    }
-}
-
-impl<'de> Deserialize<'de> for FileList {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<FileList, D::Error> {
-        struct Names;
-        impl<'de> Visitor<'de> for Names {
-            type Value = FileList;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a list of file names")
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<FileList, A::Error> {
-                let mut names = String::new();
-                while let Some(name) = list.next_element::<String>()? {
-                    names.extend([name.as_str(), "\0"]);
-                }
-                Ok(FileList(names.as_str().into()))
-            }
-        }
-        deserializer.deserialize_seq(Names)
     }
 }

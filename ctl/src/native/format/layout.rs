@@ -62,6 +62,11 @@ pub(crate) fn is_marker(path: &str) -> bool {
     path.split_once('/').is_some_and(|(first, _)| first == RESTORING || first == DELETING)
 }
 
+/// Whether a folder in a label is named like the products' own, but is not, as in forks with incremental backups.
+pub(crate) fn is_unknown_folder(name: &str) -> bool {
+    name.starts_with("__") && ![CONTENT, RESTORING, DELETING].contains(&name) && !coffer_repo::is_litter(name)
+}
+
 /// Splits a path into its folder, which may be empty, and its last segment.
 pub(crate) fn split_folder(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))

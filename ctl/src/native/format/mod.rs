@@ -2,4 +2,5 @@
 
 pub(super) mod info;
 pub(super) mod layout;
+pub(super) mod name;
 pub(super) mod tablet;

@@ -1,25 +1,19 @@
-//! `--delete-source`: the only code that deletes native files.
-//!
-//! A marker is written, then the info is deleted, then the other files, and last the marker. After a crash the label is
-//! either whole or has no info. The marker tells the next run that such a folder is no running backup.
+//! `--delete-source`: deletes the native snapshots that later ones replace and that the vault holds.
 
 use super::report::{Action, Fate};
 use super::state::Run;
+use super::succession::{Older, Successors};
 use crate::native::finding::Status;
 use crate::native::format::info::printable;
-use crate::native::format::layout::DELETING;
+use crate::native::removal::{marker_path, remove};
+
 use crate::native::retention::{self, Candidate, Decision, Policy};
 use crate::native::source::{Head, Listing};
 use crate::native::vault::{Held, Packs, holds};
 use coffer_repo::log::Note;
-use coffer_stdx::error::Context;
-use coffer_stdx::{ErrorKind, Result};
-use coffer_store::{PutOptions, Store, from_bytes};
-use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
 
-const CONCURRENT_DELETES: usize = 16;
-const MARKER: &str = "cofferctl native vault is deleting this snapshot. Run it again to finish.\n";
+use coffer_stdx::{ErrorKind, Result};
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Run<'_> {
     pub(super) async fn clean_source(&mut self, min_age_ms: u64) -> Result<()> {
@@ -69,7 +63,8 @@ impl Run<'_> {
         let (policy, mut confirmed) = (Policy { rules: Vec::new(), ..self.options.policy.clone() }, BTreeSet::new());
         let decisions = loop {
             let candidate = |&(at, copy): &(usize, usize)| Candidate {
-                is_sound: self.items[at].entry.status == Status::Ok,
+                // An intact copy shows which files it has.
+                is_sound: self.items[at].entry.status == Status::Ok && self.catalog.stored[copy].is_sound(),
                 ..self.catalog.stored[copy].candidate()
             };
             let decisions =
@@ -82,8 +77,10 @@ impl Run<'_> {
             let next = retention::relied_on(&decisions, may_go).into_iter().find(|at| !confirmed.contains(at));
             let Some(next) = next.filter(|_| !self.options.dry_run) else { break decisions };
             confirmed.insert(next);
+            self.check_copy(series[next].1, Packs::None).await?;
             self.verify_in_source(series[next].0).await?;
         };
+        let mut successors = Successors::new();
         for (&(at, copy), decision) in series.iter().zip(decisions) {
             let head = self.items[at].head;
             if !self.items[at].is_selected || self.items[at].copy.is_none() {
@@ -92,7 +89,13 @@ impl Run<'_> {
             let kept_for = match (&decision, self.obstacle((at, copy), min_age_ms)) {
                 (Decision::Keep(reason), _) => Some(reason.to_string()),
                 (Decision::Replace(_), Some(obstacle)) => Some(obstacle.to_owned()),
-                (Decision::Replace(_), None) => self.delete(head, copy).await?,
+                (Decision::Replace(replaced), None) => {
+                    let by = replaced.by.iter().map(|by| series[*by].1).collect();
+                    match self.lost_file(Older::Stored(copy), by, &mut successors).await? {
+                        None => self.delete(head, copy).await?,
+                        reason => reason,
+                    }
+                }
             };
             self.report.source.push(Fate::new(&head.label, Action::Deleted, kept_for).after(decision));
         }
@@ -110,21 +113,6 @@ impl Run<'_> {
         }
     }
 
-    /// Reads every byte of a snapshot that is to stay in place of others. Storing it has read only its new files.
-    async fn verify_in_source(&mut self, at: usize) -> Result<()> {
-        let head = self.items[at].head;
-        match self.source.unless_deleted(head, self.source.check(head, true).await).await? {
-            Some(snapshot) => {
-                let entry = &mut self.items[at].entry;
-                entry.found(snapshot.findings);
-                entry.reason =
-                    (entry.status != Status::Ok).then(|| "this concerns the source, not the vault's copy".to_owned());
-            }
-            None => self.note_deletion(at),
-        }
-        Ok(())
-    }
-
     /// Completes a deletion that was interrupted, if this unfinished label is one.
     async fn finish_deletion(&mut self, item: usize) -> Result<()> {
         let head = self.items[item].head;
@@ -134,7 +122,10 @@ impl Run<'_> {
         let is_marked = |at: &usize| {
             let stored = &self.catalog.stored[*at];
             let is_its = |path: &String| *path == marker_path(head, &stored.native.listing);
-            stored.is_intact() && stored.native.label == head.label && markers().any(|marker| is_its(&marker.path))
+            stored.is_intact()
+                && self.source.is_origin_of(&stored.info.cluster_id)
+                && stored.native.label == head.label
+                && markers().any(|marker| is_its(&marker.path))
         };
         if let Some(copy) = (0..self.catalog.stored.len()).find(is_marked) {
             self.awaited.insert(copy);
@@ -164,8 +155,8 @@ impl Run<'_> {
                 Ok(kept_for)
             }
             Err(error) => {
-                self.report.has_failed = true;
-                Ok(Some(format!("its deletion failed, and the next run tries again: {error}")))
+                self.report.fail(format!("cannot delete {} in the source: {error}", printable(&head.label)));
+                Ok(Some("its deletion failed, and the next run tries again".to_owned()))
             }
         }
     }
@@ -177,9 +168,15 @@ impl Run<'_> {
             _ if head.info.is_some() && self.source.head(head.label.clone()).await?.info.is_none() => return Ok(None),
             refused => return refused.map(|reason| reason.err().map(str::to_owned)),
         };
-        let stored = &self.catalog.stored[copy];
+        let (stored, reader) = (&self.catalog.stored[copy], &self.source.reader);
         let marker = marker_path(head, &stored.native.listing);
-        remove(&*self.source.reader.store, &listing, listing.find(&stored.native.info), &marker).await?;
+        match remove(&*reader.store, &listing, listing.find(&stored.native.info), &marker).await {
+            // Another run has removed the folder.
+            Err(error)
+                if error.kind() == ErrorKind::NotFound
+                    && Listing::read(&*reader.store, &head.folder).await?.is_empty() => {}
+            removed => removed?,
+        }
         let detail = format!("Deleted {} in {} after reading its copy back", printable(&head.label), self.source.root);
         self.log(Note::new("DELETE_SOURCE", stored.id.label(), detail)).await;
         Ok(None)
@@ -188,7 +185,7 @@ impl Run<'_> {
     /// The label's files if the copy has all of them intact, or else why they must stay.
     async fn held_files(&mut self, head: &Head, copy: usize) -> Result<Result<Listing, &'static str>> {
         if !self.check_copy(copy, Packs::All).await? {
-            return Ok(Err("its copy in the vault is damaged or gone; the next run stores it again"));
+            return Ok(Err("its copy in the vault is damaged or gone; the next run tries again"));
         }
         let (stored, reader) = (&self.catalog.stored[copy], &self.source.reader);
         reader.meter.begin(format!("deleting {}", head.label), None);
@@ -199,29 +196,4 @@ impl Run<'_> {
         }
         self.vault.check_not_dropped(&stored.id).await.map(|()| Ok(listing))
     }
-}
-
-fn marker_path(head: &Head, digest: &str) -> String {
-    format!("{}/{DELETING}/{digest}", head.folder)
-}
-
-/// Deletes the listed files by name, so that nothing else is lost if a new backup takes the label.
-async fn remove(store: &dyn Store, listing: &Listing, info: Option<usize>, marker: &str) -> Result<()> {
-    let delete = async |path: String| store.delete(&path, false).await.context(|| format!("delete '{path}'"));
-    if let Some(info) = info {
-        match store.put_metadata(marker, from_bytes(MARKER), PutOptions::default()).await {
-            // Full storage must be able to free space. After a crash, the rest of this label then stays.
-            Err(error) if error.kind() == ErrorKind::NoSpace => {}
-            written => written.map(drop).context(|| format!("write '{marker}'"))?,
-        }
-        delete(listing.full_path(info)).await?;
-    }
-    let others =
-        (0..listing.files.len()).filter(|file| Some(*file) != info).map(|file| delete(listing.full_path(file)));
-    stream::iter(others).buffer_unordered(CONCURRENT_DELETES).try_collect::<()>().await?;
-    // What remains is the marker, and the empty folders or folder markers that other programs leave.
-    if Listing::read(store, &listing.root).await?.is_empty() && store.delete(&listing.root, true).await.is_ok() {
-        return Ok(());
-    }
-    delete(marker.to_owned()).await
 }

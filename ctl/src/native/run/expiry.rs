@@ -2,8 +2,9 @@
 
 use super::report::{Action, Fate};
 use super::state::Run;
+use super::succession::{Older, Successors};
 use crate::native::retention::{self, Decision};
-use crate::native::vault::{Packs, common_blobs};
+use crate::native::vault::{Packs, Stored, common_blobs};
 use coffer_repo::log::Note;
 use coffer_stdx::{ErrorKind, Result};
 use std::collections::BTreeSet;
@@ -12,7 +13,10 @@ impl Run<'_> {
     pub(super) async fn expire(&mut self) -> Result<()> {
         let all = self.stored_series();
         let own = || all.values().flatten().map(|at| &self.catalog.stored[*at]);
-        if let Some(label) = own().find(|one| !one.native.self_contained).map(|one| one.id.label().to_owned()) {
+        let may_need_others = |one: &&Stored| {
+            !one.native.self_contained && !self.catalog.siblings(one).any(|copy| copy.native.self_contained)
+        };
+        if let Some(label) = own().find(may_need_others).map(|one| one.id.label().to_owned()) {
             self.report.fail(format!(
                 "nothing was expired, because snapshot {label} is not understood and may need others. If it does not, move it \
                  out of the source and drop it with `cofferctl repository drop`"
@@ -20,7 +24,7 @@ impl Run<'_> {
             return Ok(());
         }
         let others = self.catalog.stored.iter().filter(|one| !one.is_dropped).count() - own().count();
-        self.report.warnings.extend((others > 0).then(|| {
+        self.report.remark((others > 0).then(|| {
             format!(
                 "retention skipped the snapshots from other repositories, or from an earlier one of this name: {others}"
             )
@@ -33,7 +37,7 @@ impl Run<'_> {
 
     /// `series` has positions in the catalog.
     async fn expire_database(&mut self, database: &(String, u64), series: &[usize]) -> Result<()> {
-        let mut confirmed = BTreeSet::new();
+        let (mut confirmed, mut successors) = (BTreeSet::new(), Successors::new());
         let decisions = loop {
             let stored = |at: usize| &self.catalog.stored[series[at]];
             let candidates: Vec<_> =
@@ -57,7 +61,13 @@ impl Run<'_> {
                 _ if self.catalog.stored[at].is_dropped => continue,
                 (Decision::Keep(reason), _) => Some(reason.to_string()),
                 (Decision::Replace(_), Some(protection)) => Some(protection.to_owned()),
-                (Decision::Replace(_), None) => self.expire_one(at).await?,
+                (Decision::Replace(replaced), None) => {
+                    let by = replaced.by.iter().map(|by| series[*by]).collect();
+                    match self.lost_file(Older::Stored(at), by, &mut successors).await? {
+                        None => self.expire_one(at).await?,
+                        reason => reason,
+                    }
+                }
             };
             self.report
                 .retention
@@ -68,7 +78,7 @@ impl Run<'_> {
 
     fn protection(&self, at: usize) -> Option<&'static str> {
         let awaited = self.awaited.contains(&at).then_some("--delete-source needs it until its source can be deleted");
-        self.catalog.stored[at].is_held.then_some("it is on hold").or(awaited)
+        self.catalog.siblings(&self.catalog.stored[at]).any(|copy| copy.is_held).then_some("it is on hold").or(awaited)
     }
 
     /// Returns why the snapshot stays, if it does.

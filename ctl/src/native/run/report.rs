@@ -1,11 +1,12 @@
 //! What `native vault` did, as text and JSON, and its exit code.
 
-use crate::native::finding::{Findings, Status};
+use crate::native::finding::{Fault, Findings, Status};
 use crate::native::format::info::printable;
 use crate::native::retention::{Decision, Replaced};
 use crate::native::source::Head;
 use crate::repository::{Outcome, Verdict, size};
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -18,6 +19,24 @@ pub(super) enum Action {
     Kept,
     Deleted,
     Expired,
+}
+
+/// What became of the BACKUP of one database. It has neither a snapshot nor an error if there was nothing to back up.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Taken {
+    pub(crate) database: String,
+    pub(crate) snapshot: Option<String>,
+    pub(crate) error: Option<String>,
+}
+
+impl Taken {
+    pub(crate) fn line(&self) -> String {
+        printable(&match (&self.database, &self.snapshot, &self.error) {
+            (database, _, Some(error)) => format!("NOT BACKED UP {database}: {error}"),
+            (database, Some(label), None) => format!("backed up {database} as {label}"),
+            (database, None, None) => format!("skipped {database}: it has no tables"),
+        })
+    }
 }
 
 /// What became of one label of the source.
@@ -89,13 +108,18 @@ impl Fate {
 }
 
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Report {
-    pub(super) repository: String,
+pub(crate) struct Report {
+    pub(crate) repository: String,
     pub(super) vault: String,
     pub(super) dry_run: bool,
     pub(super) read_bytes: u64,
     pub(super) stored_bytes: u64,
     pub(super) freed_bytes: u64,
+    pub(super) read_back_bytes: u64,
+    /// By database, the time of the newest sound backup in the vault.
+    pub(crate) newest_backup_ms: BTreeMap<String, Option<u64>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) backups: Vec<Taken>,
     /// About the source, outside its labels.
     #[serde(flatten)]
     pub(super) findings: Findings,
@@ -103,6 +127,9 @@ pub(super) struct Report {
     pub(super) source: Vec<Fate>,
     pub(super) retention: Vec<Fate>,
     pub(super) warnings: Vec<String>,
+    /// The warnings that are no problem.
+    #[serde(skip)]
+    pub(super) remarks: Vec<String>,
     /// Whether something that was asked for was not done.
     #[serde(skip)]
     pub(super) has_failed: bool,
@@ -113,7 +140,24 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn fail(&mut self, warning: String) {
         self.has_failed = true;
-        self.warnings.push(warning);
+        self.warn(warning);
+    }
+
+    pub(crate) fn warn(&mut self, warning: String) {
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    pub(super) fn remark(&mut self, warning: Option<String>) {
+        self.remarks.extend(warning.clone());
+        self.warnings.extend(warning);
+    }
+
+    /// Whether the vault has the snapshot with this label, or never will.
+    pub(crate) fn is_settled(&self, label: &str) -> bool {
+        let is_open = |entry: &Entry| entry.action == Action::Failed && entry.status != Status::Damaged;
+        self.snapshots.iter().any(|entry| entry.snapshot == label && entry.timestamp.is_some() && !is_open(entry))
     }
 
     fn verb(&self, action: Action) -> &'static str {
@@ -142,8 +186,41 @@ impl Report {
         format!("{} {}{label}{colon}{}", self.verb(entry.action), entry.snapshot, details.join("; "))
     }
 
-    pub(super) fn into_outcome(self) -> Outcome {
-        let mut lines = Vec::from_iter(self.findings.listed.iter().map(ToString::to_string));
+    fn count(&self, action: Action) -> usize {
+        self.snapshots.iter().filter(|entry| entry.action == action).count()
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        let worst = self.snapshots.iter().map(|entry| entry.status).fold(self.findings.status(), Status::max);
+        let has_failed =
+            self.has_failed || self.count(Action::Failed) > 0 || self.backups.iter().any(|one| one.error.is_some());
+        match worst.verdict() {
+            _ if self.is_vault_damaged => Verdict::Damaged,
+            Verdict::Done if has_failed => Verdict::Failed,
+            verdict => verdict,
+        }
+    }
+
+    pub(crate) fn into_outcome(self, is_quiet: bool) -> Outcome {
+        let lines = if is_quiet { self.problems() } else { self.lines() };
+        Outcome { text: lines.join("\n"), json: serde_json::json!(self), verdict: self.verdict() }
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.backups.iter().filter(|one| one.error.is_some()).map(Taken::line));
+        lines.extend(self.findings.listed.iter().filter(|found| found.kind > Fault::Extra).map(ToString::to_string));
+        for entry in self.snapshots.iter().filter(|entry| entry.status > Status::Ok || entry.action == Action::Failed) {
+            lines.extend(std::iter::once(self.line(entry)).chain(entry.findings.lines()));
+        }
+        lines.extend(
+            self.warnings.iter().filter(|one| !self.remarks.contains(one)).map(|warning| format!("warning: {warning}")),
+        );
+        lines
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.backups.iter().map(Taken::line));
+        lines.extend(self.findings.listed.iter().map(ToString::to_string));
         for entry in &self.snapshots {
             lines.extend(std::iter::once(self.line(entry)).chain(entry.findings.lines()));
         }
@@ -154,24 +231,20 @@ impl Report {
             }));
         }
         lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
-        let count = |action| self.snapshots.iter().filter(|entry| entry.action == action).count();
+        lines.extend(
+            (self.read_back_bytes > 0).then(|| format!("read back {} of the vault", size(self.read_back_bytes))),
+        );
         lines.push(format!(
             "{}vault '{}': {} stored, {} already there, {} not stored; read {}, added {}, freed {}",
             if self.dry_run { "dry run, nothing was written. A real run would give " } else { "" },
             self.vault,
-            count(Action::Stored),
-            count(Action::Present),
-            count(Action::Failed),
+            self.count(Action::Stored),
+            self.count(Action::Present),
+            self.count(Action::Failed),
             size(self.read_bytes),
             size(self.stored_bytes),
             size(self.freed_bytes)
         ));
-        let worst = self.snapshots.iter().map(|entry| entry.status).fold(self.findings.status(), Status::max);
-        let verdict = match worst.verdict() {
-            _ if self.is_vault_damaged => Verdict::Damaged,
-            Verdict::Done if self.has_failed || count(Action::Failed) > 0 => Verdict::Failed,
-            verdict => verdict,
-        };
-        Outcome { text: lines.join("\n"), json: serde_json::json!(self), verdict }
+        lines
     }
 }

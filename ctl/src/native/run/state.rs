@@ -1,10 +1,11 @@
 //! What the steps of one `native vault` run share.
 
-use super::report::{Entry, Report};
+use super::report::{Entry, Report, Taken};
+use crate::native::finding::Status;
 use crate::native::format::info::Backup;
-use crate::native::retention::{Candidate, Policy};
+use crate::native::retention::{Candidate, Extent, Policy};
 use crate::native::source::{Head, Source};
-use crate::native::vault::{Catalog, Packs, ReadBack};
+use crate::native::vault::{Catalog, Declarations, Packs, ReadBack};
 use coffer_repo::log::Note;
 use coffer_repo::{Remover, Repository};
 use coffer_stdx::{ErrorKind, Result};
@@ -18,6 +19,22 @@ pub(crate) struct Options {
     /// With `--delete-source`, the minimum age.
     pub(crate) delete_after_ms: Option<u64>,
     pub(crate) dry_run: bool,
+    pub(crate) declared: Declarations,
+    /// The period in which runs read back the whole vault.
+    pub(crate) read_back_ms: Option<u64>,
+    pub(crate) max_age_ms: Option<u64>,
+    /// The databases whose age is not monitored.
+    pub(crate) ignored: Vec<String>,
+    /// What `native backup` has just done.
+    pub(crate) taken: Vec<Taken>,
+    /// Whether every byte of those backups is read in the source.
+    pub(crate) verifies_taken: bool,
+}
+
+impl Options {
+    pub(super) fn has_taken(&self, head: &Head) -> bool {
+        self.taken.iter().any(|one| one.snapshot.as_ref() == Some(&head.label) && one.error.is_none())
+    }
 }
 
 /// A label of the source.
@@ -32,6 +49,8 @@ pub(super) struct Item<'a> {
     pub(super) unheld: Option<Backup>,
     /// When its newest file was written, once it has been listed.
     pub(super) modified_ms: Option<u64>,
+    /// Whether this run has read all its files.
+    pub(super) is_verified: bool,
 }
 
 #[derive(Debug)]
@@ -40,6 +59,7 @@ pub(super) struct Run<'a> {
     pub(super) vault: &'a Repository,
     pub(super) options: &'a Options,
     pub(super) catalog: Catalog,
+    pub(super) markers: BTreeSet<String>,
     pub(super) read_back: ReadBack<'a>,
     pub(super) items: Vec<Item<'a>>,
     /// The first entry of the source that is not understood.
@@ -87,10 +107,38 @@ impl Run<'_> {
 
     /// The snapshots of a database that the vault does not hold. They replace nothing, but show which partitions exist.
     pub(super) fn unheld(&self, database: &(String, u64)) -> impl Iterator<Item = Candidate<'_>> {
-        let backups = self.items.iter().filter_map(|item| item.unheld.as_ref());
-        backups.filter(move |backup| backup.database == database.0 && backup.database_id == database.1).map(|backup| {
-            Candidate { time_ms: backup.time_ms, is_sound: false, has_data: backup.has_data, tables: &backup.tables }
-        })
+        let backups = self.items.iter().filter_map(|item| Some((item.head, item.unheld.as_ref()?)));
+        let own = backups.filter(move |(_, backup)| backup.database == database.0 && backup.database_id == database.1);
+        own.map(|(head, backup)| Candidate { is_sound: false, ..head.candidate(backup, Extent::Unknown) })
+    }
+
+    /// The positions in the catalog of the copies of a label.
+    pub(super) fn copies_of(&self, head: &Head) -> Vec<usize> {
+        self.catalog.copies_of(self.source, head).collect()
+    }
+
+    /// Reads every byte of a snapshot in the source. Storing it has read only its new files.
+    pub(super) async fn verify_in_source(&mut self, at: usize) -> Result<()> {
+        let head = self.items[at].head;
+        if std::mem::replace(&mut self.items[at].is_verified, true) {
+            return Ok(());
+        }
+        match self.source.unless_deleted(head, self.source.check(head, true).await).await? {
+            Some(snapshot) => {
+                let entry = &mut self.items[at].entry;
+                entry.found(snapshot.findings);
+                entry.reason =
+                    (entry.status != Status::Ok).then(|| "this concerns the source, not the vault's copy".to_owned());
+            }
+            None => self.note_deletion(at),
+        }
+        Ok(())
+    }
+
+    pub(super) fn note_deletion(&mut self, at: usize) {
+        let item = &mut self.items[at];
+        let reason = Some("it was deleted during this run".to_owned());
+        (item.entry, item.copy) = (Entry { status: Status::Unfinished, reason, ..Entry::new(item.head) }, None);
     }
 
     pub(super) async fn log(&mut self, note: Note) {

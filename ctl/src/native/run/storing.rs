@@ -2,15 +2,16 @@
 
 use super::report::{Action, Entry};
 use super::state::Run;
+use super::succession::{Older, Successors};
 use crate::native::finding::{Fault, Status};
-use crate::native::format::info::Backup;
+use crate::native::format::info::{Backup, UNKNOWN_DATABASE};
 use crate::native::format::layout::Md5;
-use crate::native::retention::{self, Candidate, Decision};
-use crate::native::source::{Listing, Snapshot, unrecognised};
-use crate::native::vault::{Catalog, Done, Job, Packs, name_of_writer};
+use crate::native::retention::{self, Decision, Extent};
+use crate::native::source::{Head, Listing, Snapshot, unrecognised};
+use crate::native::vault::{Done, Job, Packs, markers, name_of_writer};
 use coffer_repo::PackPrefix;
 use coffer_stdx::{Error, ErrorKind, Result};
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 /// Attempts per snapshot when other runs, drops or prunes get in the way.
 const ATTEMPTS: u32 = 3;
@@ -20,7 +21,6 @@ type Counted = HashSet<(Option<Md5>, u64)>;
 
 impl Run<'_> {
     pub(super) async fn store_all(&mut self) -> Result<()> {
-        self.check_newest_copies().await?;
         let mut pending = Vec::new();
         for at in 0..self.items.len() {
             if self.items[at].is_selected || self.options.delete_after_ms.is_some() {
@@ -32,7 +32,11 @@ impl Run<'_> {
         // A snapshot that fails makes room for an older one, so the choice is repeated.
         loop {
             let unwanted = self.would_expire(&pending, &backups);
-            let wanted: Vec<usize> = pending.extract_if(.., |at| !unwanted.contains(at)).collect();
+            let mut wanted: Vec<usize> = pending.extract_if(.., |at| !unwanted.contains_key(at)).collect();
+            if wanted.is_empty() {
+                wanted = self.with_lost_files(unwanted).await?;
+                pending.retain(|at| !wanted.contains(at));
+            }
             if wanted.is_empty() {
                 break;
             }
@@ -42,31 +46,11 @@ impl Run<'_> {
                 self.items[at].entry.read_bytes = self.source.reader.meter.source_bytes() - before;
                 self.settle(at, stored).await?;
             }
+            self.options.declared.apply(&mut self.catalog);
         }
         pending
             .into_iter()
             .for_each(|at| self.items[at].entry.reason = Some("retention would expire it at once".to_owned()));
-        Ok(())
-    }
-
-    /// Checks that the newest copy of each database still has its objects, while the source can supply them again.
-    async fn check_newest_copies(&mut self) -> Result<()> {
-        let mut is_intact = true;
-        for series in self.stored_series().into_values() {
-            let stored = &self.catalog.stored;
-            let in_source = |at: &usize| self.source.heads.iter().any(|head| stored[*at].is_copy_of(head));
-            let mut series: Vec<usize> = series.into_iter().filter(|at| stored[*at].is_intact()).collect();
-            series.sort_by_key(|at| stored[*at].info.backup_time_ms);
-            if let Some(newest) = series.into_iter().rev().find(in_source) {
-                is_intact &= self.check_copy(newest, Packs::None).await?;
-            }
-        }
-        if !is_intact {
-            // The damage may affect other snapshots too. A full vault could not record it, so it is carried over.
-            let before = std::mem::replace(&mut self.catalog, Catalog::read(self.vault).await?).stored;
-            let mut found: BTreeMap<_, _> = before.into_iter().filter_map(|one| Some((one.id, one.damage?))).collect();
-            self.catalog.stored.iter_mut().for_each(|one| one.damage = found.remove(&one.id).or(one.damage.take()));
-        }
         Ok(())
     }
 
@@ -93,12 +77,6 @@ impl Run<'_> {
         }
     }
 
-    pub(super) fn note_deletion(&mut self, at: usize) {
-        let item = &mut self.items[at];
-        let reason = Some("it was deleted during this run".to_owned());
-        (item.entry, item.copy) = (Entry { status: Status::Unfinished, reason, ..Entry::new(item.head) }, None);
-    }
-
     fn note_listing(&mut self, at: usize, listing: &Listing) {
         self.items[at].modified_ms = Some(listing.modified_ms);
         // Files that a running backup adds during the listing are listed as unreadable.
@@ -112,8 +90,15 @@ impl Run<'_> {
     /// Compares a label with its copies in the vault. Returns whether it is to be stored.
     async fn survey(&mut self, at: usize) -> Result<bool> {
         let (head, is_selected) = (self.items[at].head, self.items[at].is_selected);
-        let copies: Vec<usize> =
-            self.catalog.copies_of(head).filter(|at| self.catalog.stored[*at].is_intact()).collect();
+        let mut copies = self.copies_of(head);
+        copies.retain(|at| self.catalog.stored[*at].is_intact());
+        copies.sort_by_key(|at| self.catalog.stored[*at].rank());
+        // An earlier release may have stored it without understanding its info.
+        if copies.first().is_some_and(|at| self.catalog.stored[*at].info.database == UNKNOWN_DATABASE)
+            && self.source.backup_of(head).await?.is_some()
+        {
+            copies.retain(|at| self.catalog.stored[*at].info.database != UNKNOWN_DATABASE);
+        }
         let is_new = head.info.is_some() && copies.is_empty() && is_selected;
         if is_new || copies.is_empty() && self.options.delete_after_ms.is_none() {
             return Ok(is_new);
@@ -124,7 +109,7 @@ impl Run<'_> {
         let digest = listing.unreadable.is_empty().then(|| listing.digest.to_string());
         drop(listing);
         let same = copies.iter().copied().find(|at| Some(&self.catalog.stored[*at].native.listing) == digest.as_ref());
-        let Some(copy) = same.or(copies.iter().copied().min_by_key(|at| self.catalog.stored[*at].rank())) else {
+        let Some(copy) = same.or(copies.first().copied()) else {
             return Ok(false);
         };
         let (stored, item) = (&self.catalog.stored[copy], &mut self.items[at]);
@@ -163,40 +148,66 @@ impl Run<'_> {
         if self.options.policy.rules.is_empty() || self.options.delete_after_ms.is_some() {
             return Ok(backups);
         }
-        // One that is better than its copy is stored in any case, and then takes that copy's place.
-        let is_new = |at: &&usize| {
-            self.catalog.copies_of(self.items[**at].head).all(|copy| !self.catalog.stored[copy].is_intact())
-        };
-        for (at, info) in
-            pending.iter().filter(is_new).filter_map(|at| Some((*at, self.items[*at].head.info.as_ref()?)))
-        {
-            match self.source.backup_of(info).await {
-                Err(error) if error.kind().is_transient() => return Err(error),
-                read => backups.extend(read.ok().flatten().map(|backup| (at, backup))),
+        for (at, head) in pending.iter().map(|at| (*at, self.items[*at].head)) {
+            // One that is held or better than its copy is stored in any case, and then takes that copy's place.
+            let mut copies = self.copies_of(head).into_iter().map(|copy| &self.catalog.stored[copy]);
+            if !copies.any(|copy| copy.is_intact() || copy.is_held) && !self.options.has_taken(head) {
+                backups.extend(self.source.backup_of(head).await?.map(|backup| (at, backup)));
             }
         }
         Ok(backups)
     }
 
-    /// Those of `pending` that retention would not keep, if all of them turned out to be sound.
-    fn would_expire(&self, pending: &[usize], backups: &BTreeMap<usize, Backup>) -> BTreeSet<usize> {
-        let (stored, mut new) = (self.stored_series(), BTreeMap::<_, Vec<_>>::new());
+    /// Those of `pending` that retention would not keep if all of them were sound, each with the stored copies that replace it.
+    fn would_expire(&self, pending: &[usize], backups: &BTreeMap<usize, Backup>) -> BTreeMap<usize, Vec<usize>> {
+        let (mut stored, mut new) = (self.stored_series(), BTreeMap::<_, Vec<_>>::new());
         for (at, backup) in pending.iter().filter_map(|at| backups.get_key_value(at)) {
-            let Backup { time_ms, has_data, ref tables, .. } = *backup;
-            let candidate = Candidate { time_ms, is_sound: true, has_data, tables };
-            new.entry((backup.database.clone(), backup.database_id)).or_default().push((*at, candidate));
+            let head = self.items[*at].head;
+            let extent = if self.was_issued(head) {
+                Extent::WholeDatabase
+            } else {
+                self.options.declared.extent_of(&head.label)
+            };
+            new.entry((backup.database.clone(), backup.database_id))
+                .or_default()
+                .push((*at, head.candidate(backup, extent)));
         }
-        let mut unwanted = BTreeSet::new();
+        let mut unwanted = BTreeMap::new();
         for (database, new) in new {
-            let old = stored.get(&database).into_iter().flatten().map(|at| self.catalog.stored[*at].candidate());
+            let old = stored.remove(&database).unwrap_or_default();
+            let others = old.iter().map(|at| self.catalog.stored[*at].candidate()).chain(self.unheld(&database));
             // Of two with the same time the stored one wins, or else they would replace each other in every run.
-            let series: Vec<_> = new.iter().map(|(_, candidate)| *candidate).chain(old).collect();
-            let decided = new.iter().zip(retention::decide(&series, &self.options.policy));
-            unwanted.extend(
-                decided.filter(|(_, decision)| matches!(decision, Decision::Replace(_))).map(|((at, _), _)| *at),
-            );
+            let series: Vec<_> = new.iter().map(|(_, candidate)| *candidate).chain(others).collect();
+            for ((at, _), decision) in new.iter().zip(retention::decide(&series, &self.options.policy)) {
+                if let Decision::Replace(replaced) = decision {
+                    unwanted.insert(
+                        *at,
+                        replaced.by.iter().filter_map(|by| old.get(by.checked_sub(new.len())?).copied()).collect(),
+                    );
+                }
+            }
         }
         unwanted
+    }
+
+    /// Those of the `unwanted` that are needed after all, because their successors lack one of their files.
+    async fn with_lost_files(&mut self, unwanted: BTreeMap<usize, Vec<usize>>) -> Result<Vec<usize>> {
+        let (mut unwanted, mut successors, mut needed) = (Vec::from_iter(unwanted), Successors::new(), Vec::new());
+        unwanted.sort_by(|a, b| a.1.cmp(&b.1));
+        for (at, by) in unwanted {
+            successors.retain(|copy, _| by.contains(copy));
+            // Storing it reports a label that cannot be listed.
+            let is_replaced = matches!(self.lost_file(Older::InSource(at), by, &mut successors).await, Ok(None));
+            needed.extend((!is_replaced).then_some(at));
+        }
+        Ok(needed)
+    }
+
+    /// Whether `native backup` has issued this backup, in any run.
+    fn was_issued(&self, head: &Head) -> bool {
+        self.options.has_taken(head)
+            || self.markers.iter().any(|marker| markers::issued_label(marker) == Some(&head.label))
+            || self.copies_of(head).into_iter().any(|copy| self.catalog.stored[copy].native.whole)
     }
 
     async fn store(&mut self, at: usize, counted: &mut Counted) -> Result<()> {
@@ -205,7 +216,7 @@ impl Run<'_> {
             // Another run may have stored it, or taken its label, since the catalog was read.
             let known = self.catalog.stored.len();
             self.catalog.read_label(self.vault, &self.catalog.free_label(head)).await?;
-            let copy = self.catalog.copies_of(head).find(|copy| *copy >= known);
+            let copy = self.copies_of(head).into_iter().find(|copy| *copy >= known);
             if let Some(copy) = copy
                 && self.check_copy(copy, Packs::None).await?
                 && !self.survey(at).await?
@@ -239,8 +250,8 @@ impl Run<'_> {
             return Err(Error::invalid(text));
         }
         let (label, prefix) = (&self.catalog.free_label(&snapshot.head), PackPrefix::random());
-        let repacks = !self.options.policy.rules.is_empty();
-        let job = Job { source: self.source, vault: self.vault, snapshot, label, prefix, repacks };
+        let (repacks, is_whole) = (!self.options.policy.rules.is_empty(), self.was_issued(&snapshot.head));
+        let job = Job { source: self.source, vault: self.vault, snapshot, label, prefix, repacks, is_whole };
         if self.options.dry_run {
             return job.estimate(&self.catalog).await;
         }
@@ -265,6 +276,10 @@ impl Run<'_> {
         (item.entry.action, item.entry.stored_bytes) = (Action::Stored, new.map(|file| file.bytes).sum());
         let copy = self.catalog.push(stored);
         (item.entry.vault_label, item.copy) = (Some(label.clone()), Some(copy));
+        let stored = &self.catalog.stored[copy];
+        if !is_dry && self.catalog.siblings(stored).any(|other| other.is_held) {
+            self.vault.set_hold(&stored.id, true).await?;
+        }
         // A dropped snapshot with the same label and time may have left a record of its damage, which a check clears.
         let listed = self.vault.summaries(vec![label]).await?;
         self.catalog.stored[copy].damage = listed.iter().find_map(|one| Some(one.health.damage()?.to_owned()));

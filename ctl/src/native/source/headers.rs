@@ -33,14 +33,15 @@ struct Check {
 }
 
 impl Snapshot {
-    /// Completes the quick check. Skips the folders that are known to be complete.
+    /// Completes the quick check. Skips the folders that are known to be complete, unless they have a file without an MD5.
     pub(crate) async fn check_headers(&mut self, reader: &Reader, is_proven: impl Fn(&Folder) -> bool) -> Result<()> {
         reader.meter.begin(format!("checking {}", self.head.label), None);
         let (listing, product) = (Arc::clone(&self.listing), self.backup.product);
         let tablets: Vec<_> = self.tablets.iter().map(|tablet| tablet.path).zip(self.has_list.clone()).collect();
         let memory = Memory::new(MAX_HEADER_BYTES as u32);
         let checks = tablets.into_iter().filter_map(|(path, has_list)| {
-            let folder = listing.folder(&path.to_string()).filter(|folder| !is_proven(folder))?;
+            let may_differ = |folder| listing.files_in(folder).iter().any(|file| file.md5().is_none());
+            let folder = listing.folder(&path.to_string()).filter(|folder| may_differ(folder) || !is_proven(folder))?;
             Some(Check {
                 reader: reader.clone(),
                 memory: memory.clone(),
@@ -67,14 +68,14 @@ impl Snapshot {
 }
 
 /// A folder's files by their names without the MD5.
-type Stems<'a> = BTreeMap<&'a str, usize>;
+type Stems = BTreeMap<String, usize>;
 
 impl Check {
     async fn run(mut self) -> Result<Check> {
         let listing = Arc::clone(&self.listing);
-        let stems: Stems<'_> =
-            self.files.clone().rev().filter_map(|at| Some((listing.files[at].stem()?, at))).collect();
-        let manifest = self.files.clone().find(|at| &*listing.files[*at].name == TABLET_MANIFEST);
+        let stems: Stems =
+            self.files.clone().rev().filter_map(|at| Some((listing.files[at].name.stem()?, at))).collect();
+        let manifest = listing.find(&format!("{}/{TABLET_MANIFEST}", listing.folder_of(self.files.start).path));
         let (usual, groups) = (format!("{}.hdr", self.tablet), format!("{}{COLUMN_GROUPS}", self.tablet));
         let header = stems.get(&*usual).or(stems.get(PRIMARY_KEY_HEADER)).copied();
         let groups = stems.get(&*groups).copied();
@@ -121,7 +122,7 @@ impl Check {
             );
             return Ok(None);
         }
-        match async { self.reader.open_listed(&self.listing, at).await?.content().await }.await {
+        match self.reader.content(&self.listing.full_path(at), self.listing.files[at].bytes).await {
             Ok((content, hashes)) if hashes.matches(self.listing.files[at].md5()) => return Ok(Some((at, content))),
             Ok(_) => self.fault(Fault::Damaged, at, WRONG_MD5.to_owned()),
             Err(error) if error.kind().is_transient() => return Err(error),
@@ -131,27 +132,31 @@ impl Check {
     }
 
     /// Reports the absent ones among `names`, and returns whether there are none.
-    fn require<'a>(&mut self, names: impl Iterator<Item = &'a str>, stems: &Stems<'_>, kind: Fault, why: &str) -> bool {
+    fn require<'a>(&mut self, names: impl Iterator<Item = &'a str>, stems: &Stems, kind: Fault, why: &str) -> bool {
         let before = self.faults.len();
-        let absent = names.filter(|name| !stems.contains_key(name));
+        let absent = names.filter(|name| !stems.contains_key(*name));
         self.faults.extend(absent.map(|name| (kind, name.to_owned(), why.to_owned())));
         self.faults.len() == before
     }
 
-    fn compare_manifest(&mut self, at: usize, content: &[u8], stems: &Stems<'_>) {
+    fn compare_manifest(&mut self, at: usize, content: &[u8], stems: &Stems) {
         let names: BTreeSet<&str> = match tablet::parse_manifest(content) {
             Ok(names) => names,
             Err(why) => return self.fault(Fault::Unknown, at, format!("the manifest is not understood: {why}")),
         };
         let wanted = names.iter().copied().filter(|name| *name != TABLET_MANIFEST);
         self.proof.manifest = self.require(wanted, stems, Fault::Missing, "the tablet's manifest lists it").into();
-        for (_, file) in stems.iter().filter(|(stem, _)| !names.contains(*stem)) {
-            self.fault(Fault::Extra, *file, "the tablet's manifest does not list it".to_owned());
+        for (_, file) in stems.iter().filter(|(stem, _)| !names.contains(stem.as_str())) {
+            self.fault(
+                Fault::Unknown,
+                *file,
+                "the tablet's manifest does not list it, and may be truncated".to_owned(),
+            );
         }
         self.has_list = true;
     }
 
-    fn compare_header(&mut self, at: usize, header: &Header, stems: &Stems<'_>) {
+    fn compare_header(&mut self, at: usize, header: &Header, stems: &Stems) {
         if header.has_remote_rowsets {
             let problem =
                 "a storage policy has moved some of the tablet's rows elsewhere, and the backup may lack them";
@@ -163,7 +168,7 @@ impl Check {
         self.proof.header = self.require(wanted, stems, Fault::Missing, "the tablet's header lists it").into();
         let (own, has_list) = (format!("{}.", self.tablet), self.has_list);
         for (stem, file) in stems.iter().filter(|(_, file)| !has_list && **file != at) {
-            if header.files.contains(*stem) || stem.starts_with(&own) {
+            if header.files.contains(stem) || stem.starts_with(&own) {
                 continue;
             }
             if header.has_rowset_of(stem) && !tablet::is_counted(stem) {
@@ -175,7 +180,7 @@ impl Check {
     }
 
     /// Such a name may be left over from a column that no longer needs the file, so its absence proves no damage.
-    fn compare_column_files(&mut self, content: &[u8], stems: &Stems<'_>) {
+    fn compare_column_files(&mut self, content: &[u8], stems: &Stems) {
         if !self.has_list {
             let why = "the tablet's metadata mentions this file, which is absent";
             self.require(tablet::column_files(content).iter().map(String::as_str), stems, Fault::Unknown, why);

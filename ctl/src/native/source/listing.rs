@@ -1,11 +1,12 @@
 //! The files of one label, in a form that holds millions.
 
 use crate::native::format::layout::{self, Md5, TabletPath, split_folder};
+use crate::native::format::name::Name;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_store::{Entry, ObjectInfo, Store, path};
 use futures::{StreamExt, TryStreamExt};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 const MAX_FILES: usize = 20_000_000;
@@ -14,19 +15,14 @@ const MAX_UNREADABLE: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct File {
-    pub(crate) name: Box<str>,
+    pub(crate) name: Name,
     pub(crate) bytes: u64,
     folder: u32,
 }
 
 impl File {
     pub(crate) fn md5(&self) -> Option<Md5> {
-        layout::split_md5(&self.name).map(|(_, md5)| md5)
-    }
-
-    /// The name without its MD5, if it has one.
-    pub(crate) fn stem(&self) -> Option<&str> {
-        layout::split_md5(&self.name).map(|(stem, _)| stem)
+        self.name.md5()
     }
 }
 
@@ -102,21 +98,27 @@ impl Listing {
 
     /// The [`Listing::digest`] that a new listing would have, without its memory.
     pub(crate) async fn digest_now(store: &dyn Store, root: &str) -> Result<Digest> {
-        let add = |mut digest: Digest, object: ObjectInfo| {
+        let mut digest = Digest::default();
+        Listing::visit(store, root, |path, bytes| digest.add(path, bytes)).await.map(|()| digest)
+    }
+
+    /// Visits the path and size of each file of a label.
+    pub(crate) async fn visit(store: &dyn Store, root: &str, mut visit: impl FnMut(&str, u64)) -> Result<()> {
+        let doing = || format!("list '{root}'");
+        let mut objects = store.list(root).await.context(doing)?;
+        while let Some(object) = objects.try_next().await.context(doing)? {
             let path = below(root, &object.path);
             if !layout::is_marker(path) {
-                digest.add(path, object.bytes);
+                visit(path, object.bytes);
             }
-            std::future::ready(Ok(digest))
-        };
-        async { store.list(root).await?.try_fold(Digest::default(), add).await }
-            .await
-            .context(|| format!("list '{root}'"))
+        }
+        Ok(())
     }
 
     async fn collect(root: &str, mut entries: coffer_store::EntryStream) -> Result<Listing> {
         let mut listing = Listing { root: root.to_owned(), ..Listing::default() };
         let mut folders: HashMap<Box<str>, u32> = HashMap::new();
+        let mut middles = HashSet::new();
         while let Some(entry) = entries.try_next().await? {
             let Entry::Object(object) = entry else {
                 listing.add_unreadable(&entry);
@@ -134,7 +136,7 @@ impl Listing {
             }
             let ((folder, name), next) = (split_folder(path), folders.len() as u32);
             let folder = folders.get(folder).copied().unwrap_or_else(|| *folders.entry(folder.into()).or_insert(next));
-            listing.files.push(File { name: name.into(), bytes: object.bytes, folder });
+            listing.files.push(File { name: Name::new(name).interned(&mut middles), bytes: object.bytes, folder });
             listing.modified_ms = listing.modified_ms.max(object.modified_ms);
             listing.digest.add(path, object.bytes);
         }
@@ -179,6 +181,10 @@ impl Listing {
         self.folders.binary_search_by(|folder| (*folder.path).cmp(path)).ok().map(|at| &self.folders[at])
     }
 
+    pub(crate) fn files_in(&self, folder: &Folder) -> &[File] {
+        &self.files[folder.files.clone()]
+    }
+
     pub(crate) fn folder_of(&self, file: usize) -> &Folder {
         &self.folders[self.files[file].folder as usize]
     }
@@ -186,13 +192,13 @@ impl Listing {
     /// The position of the file with this path below the label's folder.
     pub(crate) fn find(&self, path: &str) -> Option<usize> {
         let (folder, name) = split_folder(path);
-        let files = self.folder(folder)?.files.clone();
-        self.files[files.clone()].binary_search_by(|file| (*file.name).cmp(name)).ok().map(|at| files.start + at)
+        let (files, name) = (self.folder(folder)?.files.clone(), Name::new(name));
+        self.files[files.clone()].binary_search_by(|file| file.name.cmp(&name)).ok().map(|at| files.start + at)
     }
 
     /// A file's path below the label's folder.
     pub(crate) fn path(&self, file: usize) -> String {
-        path::join(&self.folder_of(file).path, &self.files[file].name)
+        path::join(&self.folder_of(file).path, &self.files[file].name.to_string())
     }
 
     /// A file's path below the location.

@@ -1,15 +1,16 @@
 //! Reads and checks a native repository in place. Nothing here writes.
 //!
-//! Modules, bottom to top: `listing` | `reading` | `repository` | `snapshot` | `headers`, `contents`.
+//! Modules, bottom to top: `listing` | `reading` | `repository` | `snapshot` | `headers`, `footers` | `contents`.
 
 mod contents;
+mod footers;
 mod headers;
 mod listing;
 mod reading;
 mod repository;
 mod snapshot;
 
-pub(super) use contents::{Footers, Segments};
+pub(super) use footers::{ENCRYPTION_ADVICE, Footers, NO_FOOTER, Segments};
 pub(super) use listing::{Digest, Listing};
 pub(super) use reading::{Hashes, Memory, Reader};
 pub(super) use repository::{Head, LOST_INFO, Source, check_outside_repository, roots_at};
@@ -24,7 +25,8 @@ impl Source {
         let mut snapshot = self.scan(head).await?;
         snapshot.check_headers(&self.reader, |_| false).await?;
         if is_full {
-            snapshot.check_contents(&self.reader).await?;
+            let segments = snapshot.check_contents(&self.reader).await?;
+            self.judge_segments(&mut snapshot, segments, Default::default()).await?;
         }
         Ok(snapshot)
     }

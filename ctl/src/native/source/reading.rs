@@ -7,6 +7,7 @@ use crate::native::meter::Meter;
 use bytes::Bytes;
 use coffer_repo::Checksum;
 use coffer_stdx::error::Context;
+use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, Result};
 use coffer_store::{ByteStream, Store};
 use futures::TryStreamExt;
@@ -59,6 +60,16 @@ impl Reader {
 
     pub(crate) async fn open_listed(&self, listing: &Listing, file: usize) -> Result<Reading> {
         self.open(listing.full_path(file), listing.files[file].bytes).await
+    }
+
+    /// Reads a file into memory, and outlasts a short outage. The caller has checked its size.
+    pub(crate) async fn content(&self, path: &str, bytes: u64) -> Result<(Bytes, Hashes)> {
+        Policy::STORE.run(|| async { self.open(path.to_owned(), bytes).await?.content().await }).await
+    }
+
+    /// Reads a file without keeping it, and outlasts a short outage.
+    pub(crate) async fn hashes(&self, listing: &Listing, file: usize) -> Result<Hashes> {
+        Policy::STORE.run(|| async { self.open_listed(listing, file).await?.hashes().await }).await
     }
 }
 

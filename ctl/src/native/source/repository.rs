@@ -3,25 +3,29 @@
 use super::listing::below;
 use super::reading::Reader;
 use crate::native::finding::{Fault, Finding, Findings};
-use crate::native::format::info::{MAX_REPO_INFO_BYTES, Product, name_in_repo_info};
+use crate::native::format::info::{Backup, MAX_REPO_INFO_BYTES, Product, name_in_repo_info, printable};
 use crate::native::format::layout::{self, LABEL_PREFIX, REPO_INFO};
 use crate::native::meter::Meter;
+use crate::native::retention::{Candidate, Extent};
 use bytes::Bytes;
 use coffer_repo::{Checksum, NATIVE_CLUSTER_PREFIX, is_litter};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_store::{Child, Entry, ObjectInfo, Store, path};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::Mutex;
 
 /// Maximum entries directly in a location, a repository or a label.
 const MAX_ENTRIES: usize = 1_000_000;
 const CONCURRENT_LISTINGS: usize = 16;
+/// Entries per folder that are searched for a repository below a wrong location.
+const HINT_ENTRIES: usize = 50;
 /// The info follows the meta within moments. A label that has had only its meta for this long is no running backup.
 const LOST_INFO_MS: u64 = 86_400_000;
 pub(crate) const LOST_INFO: &str =
-    "the backup failed at its very end, or has lost its info; delete its folder if you do not need it";
+    "the backup failed at its very end, or has lost its info; if you do not need it, run `cofferctl native drop`";
 
 /// A native repository.
 #[derive(Debug)]
@@ -37,6 +41,10 @@ pub(crate) struct Source {
     pub(crate) findings: Findings,
     /// An entry outside the labels that neither product writes, or `__repo_info` if that is unusable.
     pub(crate) unrecognised: Option<String>,
+    /// Whether the operator has declared that segments may be encrypted.
+    pub(crate) is_encrypted: bool,
+    /// By database, the tables whose sampled segments have footers.
+    pub(super) plain_tables: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
 /// A label and its info.
@@ -48,12 +56,23 @@ pub(crate) struct Head {
     /// The newest info; `None` if the backup is running or has failed.
     pub(crate) info: Option<ObjectInfo>,
     pub(crate) may_have_lost_info: bool,
+    /// The file name of its meta.
+    pub(crate) meta: Option<String>,
+    /// Whether it has a folder of an unknown kind, and so may use the files of other labels.
+    pub(crate) may_need_others: bool,
 }
 
 impl Head {
     /// A label can be deleted and used again, so only this name identifies the snapshot.
     pub(crate) fn info_name(&self) -> Option<&str> {
         self.info.as_ref().map(|info| below(&self.folder, &info.path))
+    }
+
+    /// The snapshot as retention sees it, if it is sound.
+    pub(crate) fn candidate<'a>(&'a self, backup: &'a Backup, extent: Extent) -> Candidate<'a> {
+        let Backup { time_ms, has_data, ref tables, .. } = *backup;
+        let backup = (&*self.label, self.info_name().unwrap_or_default());
+        Candidate { backup, meta: self.meta.as_deref(), extent, time_ms, is_sound: true, has_data, tables }
     }
 
     pub(crate) fn timestamp(&self) -> Option<&str> {
@@ -70,6 +89,20 @@ pub(crate) async fn roots_at(store: &dyn Store) -> Result<Vec<String>> {
     Ok(roots.into_iter().collect())
 }
 
+/// A repository in one of the location's first folders, for a hint.
+async fn root_below(store: &dyn Store) -> Option<String> {
+    let first = async |folder: &str| {
+        store.children(folder).await.ok()?.take(HINT_ENTRIES).try_collect::<Vec<Child>>().await.ok()
+    };
+    for folder in first("").await?.iter().filter(|child| matches!(child, Child::Folder(_))) {
+        let is_root = |child: &&Child| layout::repository_name(layout::split_folder(child.path()).1).is_some();
+        if let Some(root) = first(folder.path()).await.iter().flatten().find(is_root) {
+            return Some(root.path().to_owned());
+        }
+    }
+    None
+}
+
 /// Refuses a location that is, or lies in, the folder of a native repository. `option` names it in the error.
 pub(crate) fn check_outside_repository(location: &str, option: &str) -> Result<()> {
     let Some(folder) = location.split('/').find(|segment| layout::repository_name(segment).is_some()) else {
@@ -84,11 +117,30 @@ pub(crate) fn check_outside_repository(location: &str, option: &str) -> Result<(
 impl Source {
     /// Opens the repository `wanted`, or the only one.
     pub(crate) async fn open(store: Arc<dyn Store>, wanted: Option<&str>, meter: Meter) -> Result<Source> {
-        let root = choose(roots_at(&*store).await?, wanted)?;
+        let roots = roots_at(&*store).await?;
+        if roots.is_empty()
+            && let Some(root) = root_below(&*store).await
+        {
+            return Err(Error::invalid(format!(
+                "there is no repository of Doris or StarRocks at the location, but there is '{}' below it; add '/{}' to the location",
+                printable(&root),
+                printable(layout::split_folder(&root).0)
+            )));
+        }
+        let root = choose(roots, wanted)?;
         let name = layout::repository_name(&root).unwrap_or_default().to_owned();
         let (reader, findings) = (Reader { store, meter }, Findings::default());
-        let mut source =
-            Source { reader, root, name, repo_info: None, heads: Vec::new(), findings, unrecognised: None };
+        let mut source = Source {
+            reader,
+            root,
+            name,
+            repo_info: None,
+            heads: Vec::new(),
+            findings,
+            unrecognised: None,
+            is_encrypted: false,
+            plain_tables: Mutex::default(),
+        };
         let labels = source.read_top_level().await?;
         let heads = stream::iter(labels).map(|label| source.head(label)).buffer_unordered(CONCURRENT_LISTINGS);
         let mut heads: Vec<Head> = heads.try_collect().await?;
@@ -169,7 +221,11 @@ impl Source {
         let may_have_lost_info = info.is_none()
             && files().any(|file| layout::is_meta(below(&folder, &file.path)) && is_old(file))
             && children.iter().all(|child| below(&folder, child.path()) != layout::DELETING);
-        Ok(Head { label, folder, info, may_have_lost_info })
+        let meta = files().map(|file| below(&folder, &file.path)).find(|name| layout::is_meta(name)).map(str::to_owned);
+        let may_need_others = children
+            .iter()
+            .any(|child| matches!(child, Child::Folder(path) if layout::is_unknown_folder(below(&folder, path))));
+        Ok(Head { label, folder, info, may_have_lost_info, meta, may_need_others })
     }
 
     /// Whether the label has lost the info that it had in `head`. Whatever a check then found is no damage.
@@ -187,6 +243,14 @@ impl Source {
             )));
         }
         Ok(self.heads.iter().filter(|head| labels.is_empty() || labels.contains(&head.label)).collect())
+    }
+
+    /// Whether a snapshot with this `cluster_id` came from here. While `__repo_info` is unusable, the name has to do.
+    pub(crate) fn is_origin_of(&self, cluster_id: &str) -> bool {
+        match self.repo_info {
+            Some(_) => cluster_id == self.id(),
+            None => cluster_id.starts_with(&format!("{NATIVE_CLUSTER_PREFIX}{}:", self.name)),
+        }
     }
 
     /// The `cluster_id` of its snapshots in a vault. The time in `__repo_info` tells repositories of one name apart.

@@ -5,7 +5,9 @@ use super::reading::{Reader, WRONG_MD5};
 use super::repository::{Head, Source};
 use crate::native::finding::{Fault, Finding, Findings};
 use crate::native::format::info::{self, Backup, Info, MAX_INFO_BYTES, Product, Tablet};
-use crate::native::format::layout::{self, CONTENT, EMPTY_MD5, INFO_PREFIX, META, TABLET_MANIFEST, TabletPath};
+use crate::native::format::layout::{self, EMPTY_MD5, INFO_PREFIX, META, TABLET_MANIFEST, TabletPath};
+use crate::native::format::name::Name;
+use crate::native::format::tablet::COLUMN_GROUPS;
 use coffer_repo::{PartitionSummary, TableSummary, is_litter};
 use coffer_stdx::{Error, Result};
 use coffer_store::{ObjectInfo, path};
@@ -33,29 +35,37 @@ pub(crate) struct Snapshot {
     pub(crate) proof: Proof,
     /// False if the info or a folder is not understood, so that the snapshot may need files of other labels.
     pub(crate) is_self_contained: bool,
-    /// Sorted by path, and without their file lists.
+    /// Sorted by path.
     pub(super) tablets: Vec<Tablet>,
     /// For each of `tablets`, whether the info listed its files.
     pub(super) has_list: Vec<bool>,
 }
 
 impl Source {
-    /// What the snapshot is a backup of; `None` if its info is damaged or not understood.
-    pub(crate) async fn backup_of(&self, info: &ObjectInfo) -> Result<Option<Backup>> {
-        Ok(read_info(&self.reader, info, &self.root).await?.ok().map(|info| info.backup))
+    /// What the snapshot is a backup of; `None` if its info is missing, damaged or not understood.
+    pub(crate) async fn backup_of(&self, head: &Head) -> Result<Option<Backup>> {
+        let Some(info) = &head.info else { return Ok(None) };
+        match read_info(&self.reader, info, &self.root).await {
+            Err(error) if error.kind().is_transient() => Err(error),
+            read => Ok(read.ok().and_then(Result::ok).map(|info| info.backup)),
+        }
     }
 
     /// Reads a finished snapshot's info and listing, and compares them.
     pub(crate) async fn scan(&self, head: &Head) -> Result<Snapshot> {
         let info = head.info.as_ref().ok_or_else(|| Error::bug(format!("snapshot {} is unfinished", head.label)))?;
         self.reader.meter.begin(format!("listing {}", head.label), None);
-        // The info is parsed first, so that its text and the listing are never in memory together.
         let parsed = read_info(&self.reader, info, &self.root).await?;
         let listing = Arc::new(Listing::read(&*self.reader.store, &head.folder).await?);
         let (mut findings, is_understood) = (Findings::default(), parsed.is_ok());
-        let Info { backup, label, tablets } = parsed.unwrap_or_else(|finding| {
+        let Info { backup, label, tablets, text } = parsed.unwrap_or_else(|finding| {
             findings.add(finding);
-            Info { backup: unknown_backup(&self.root, info.modified_ms), label: None, tablets: Vec::new() }
+            Info {
+                backup: unknown_backup(&self.root, info.modified_ms),
+                label: None,
+                tablets: Vec::new(),
+                text: String::new(),
+            }
         });
         let mut snapshot = Snapshot {
             head: head.clone(),
@@ -74,7 +84,8 @@ impl Source {
             snapshot.report(Fault::Unknown, "", head.info_name().unwrap_or_default(), &problem);
         }
         snapshot.check_names();
-        snapshot.compare_with_info();
+        snapshot.compare_with_info(&text);
+        snapshot.check_column_groups();
         Ok(snapshot)
     }
 }
@@ -85,22 +96,20 @@ async fn read_info(reader: &Reader, object: &ObjectInfo, root: &str) -> Result<R
     if object.bytes > MAX_INFO_BYTES {
         return Ok(Err(unknown(&format!("it has more than {MAX_INFO_BYTES} bytes"))));
     }
-    let (content, hashes) = reader.open(object.path.clone(), object.bytes).await?.content().await?;
+    let (content, hashes) = reader.content(&object.path, object.bytes).await?;
     if !hashes.matches(layout::split_md5(name).map(|(_, md5)| md5)) {
         return Ok(Err(Finding::new(Fault::Damaged, name, WRONG_MD5)));
     }
-    Ok(info::parse(&content, root).map_err(|why| unknown(&why)))
+    Ok(info::parse(content.into(), root).map_err(|why| unknown(&why)))
 }
 
 fn unknown_backup(root: &str, time_ms: u64) -> Backup {
-    let (product, database) = (Product::of_root(root), "?".to_owned());
+    let (product, database) = (Product::of_root(root), info::UNKNOWN_DATABASE.to_owned());
     Backup { product, version: None, database, database_id: 0, time_ms, has_data: true, tables: Vec::new() }
 }
 
-/// Whether a folder is named like the products' own, but is outside `__ss_content`, as in forks with incremental backups.
 fn is_unknown_content(folder: &Folder) -> bool {
-    let first = folder.path.split('/').next().unwrap_or_default();
-    first.starts_with("__") && first != CONTENT && !is_litter(first)
+    layout::is_unknown_folder(folder.path.split('/').next().unwrap_or_default())
 }
 
 /// The first entry of a label that is not where Doris and StarRocks put files. `.part` files are unfinished uploads.
@@ -135,7 +144,7 @@ impl Snapshot {
 
     pub(crate) fn report_file(&mut self, kind: Fault, file: usize, problem: &str) {
         let listing = Arc::clone(&self.listing);
-        self.report(kind, &listing.folder_of(file).path, &listing.files[file].name, problem);
+        self.report(kind, &listing.folder_of(file).path, &listing.files[file].name.to_string(), problem);
     }
 
     /// Finds what the names and sizes alone show.
@@ -180,7 +189,7 @@ impl Snapshot {
         let (info, mut has_meta) = (self.head.info_name().unwrap_or_default().to_owned(), false);
         let same_time = format!("{INFO_PREFIX}{}", self.head.timestamp().unwrap_or_default());
         for at in listing.folder("").map(|top| top.files.clone()).unwrap_or_default() {
-            match &*listing.files[at].name {
+            match &*listing.files[at].name.to_string() {
                 name if name == info => {}
                 name if layout::is_meta(name) && !has_meta => has_meta = true,
                 name if name.starts_with(META) || name.starts_with(&same_time) => {
@@ -208,19 +217,37 @@ impl Snapshot {
         }
     }
 
-    /// Checks each tablet's folder against the info's list, and frees that.
-    fn compare_with_info(&mut self) {
+    /// StarRocks restores a tablet that lacks this file without an error, but its generated columns are then NULL.
+    fn check_column_groups(&mut self) {
+        let listing = Arc::clone(&self.listing);
+        let is_usual = listing.files.iter().any(|file| file.name.has_extension(COLUMN_GROUPS));
+        for folder in &listing.folders {
+            let has = |extension| listing.files_in(folder).iter().any(|file| file.name.has_extension(extension));
+            if (is_usual || has(".cols"))
+                && has(".hdr")
+                && !has(COLUMN_GROUPS)
+                && let Some(path) = folder.tablet().filter(|path| self.owner(*path).is_some())
+            {
+                let problem = "since StarRocks 3.1, every tablet with a .hdr has this file";
+                self.report(Fault::Missing, &folder.path, &format!("{}{COLUMN_GROUPS}", path.tablet), problem);
+            }
+        }
+    }
+
+    /// Checks each tablet's folder against its list in the info's `text`.
+    fn compare_with_info(&mut self, text: &str) {
         let listing = Arc::clone(&self.listing);
         for at in 0..self.tablets.len() {
-            let (path, list) = (self.tablets[at].path.to_string(), std::mem::take(&mut self.tablets[at].files));
-            let listed: BTreeSet<&str> = list.names().collect();
+            let path = self.tablets[at].path.to_string();
+            let listed: BTreeSet<Name> =
+                self.tablets[at].files.names(text).iter().map(|name| Name::new(name)).collect();
             self.has_list.push(!listed.is_empty());
             let folder = listing.folder(&path);
-            let files = folder.map_or(&[][..], |folder| &listing.files[folder.files.clone()]);
-            let is_absent = |name: &&&str| files.binary_search_by(|file| (*file.name).cmp(name)).is_err();
-            let absent: Vec<_> = listed.iter().filter(is_absent).collect();
+            let files = folder.map_or(&[][..], |folder| listing.files_in(folder));
+            let is_absent = |name: &&Name| files.binary_search_by(|file| file.name.cmp(name)).is_err();
+            let absent: Vec<_> = listed.iter().filter(is_absent).map(Name::to_string).collect();
             self.proof.info += u64::from(absent.is_empty() && !listed.is_empty());
-            absent.into_iter().for_each(|name| self.report(Fault::Missing, &path, name, "the info lists it"));
+            absent.iter().for_each(|name| self.report(Fault::Missing, &path, name, "the info lists it"));
             match folder {
                 Some(folder) => self.find_foreign(&listing, folder, &listed),
                 None if listed.is_empty() => self.report(Fault::Missing, &path, "", "the info lists this tablet"),
@@ -230,21 +257,27 @@ impl Snapshot {
     }
 
     /// RESTORE ignores the lists. It downloads every name with a dot, and checks it against the text after the last one.
-    fn find_foreign(&mut self, listing: &Listing, folder: &Folder, listed: &BTreeSet<&str>) {
-        let mut copies: HashMap<&str, u32> = HashMap::new();
-        for stem in listing.files[folder.files.clone()].iter().filter_map(|file| file.stem()) {
+    fn find_foreign(&mut self, listing: &Listing, folder: &Folder, listed: &BTreeSet<Name>) {
+        let mut copies: HashMap<String, u32> = HashMap::new();
+        for stem in listing.files_in(folder).iter().filter_map(|file| file.name.stem()) {
             *copies.entry(stem).or_default() += 1;
         }
         for at in folder.files.clone() {
             let file = &listing.files[at];
-            let (kind, problem) = match file.stem() {
-                _ if &*file.name == TABLET_MANIFEST => continue,
-                None if file.name.contains('.') => {
+            if file.md5().is_some() && listed.contains(&file.name) {
+                continue;
+            }
+            let name = file.name.to_string();
+            let (kind, problem) = match file.name.stem() {
+                _ if name == TABLET_MANIFEST => continue,
+                None if name.strip_suffix(".part").is_some_and(|stem| copies.contains_key(stem)) => {
+                    (Fault::Extra, "it is an unfinished upload, and RESTORE takes the finished file")
+                }
+                None if name.contains('.') => {
                     (Fault::Obstacle, "RESTORE fails on a name that ends in no MD5; remove it")
                 }
                 None => (Fault::Extra, "RESTORE skips it"),
-                Some(_) if listed.contains(&*file.name) => continue,
-                Some(stem) if copies[stem] > 1 => {
+                Some(stem) if copies[&stem] > 1 => {
                     (Fault::Obstacle, "the file has several objects, and RESTORE takes the first; remove the wrong one")
                 }
                 Some(_) if listed.is_empty() => continue,

@@ -3,17 +3,19 @@
 use crate::native::finding::Status;
 use crate::native::format::info::Product;
 use crate::native::format::layout;
-use crate::native::retention::Candidate;
-use crate::native::source::{Footers, Head};
-use coffer_repo::{Checksum, Content, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, TabletRecord};
+use crate::native::retention::{Candidate, Extent};
+use crate::native::source::{Footers, Head, Source};
+use crate::repository::backups::{SUFFIX_DIGITS, suffixed_label_start};
+use coffer_repo::verify::Report;
+use coffer_repo::{
+    Checksum, Content, FileRecord, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, TabletRecord,
+};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const CONCURRENT_READS: usize = 16;
-/// How much of a native label is kept when it cannot be the vault's label.
-const MAX_STEM_CHARS: usize = 40;
 
 /// What the vault knows of a native snapshot, beyond its tables and files.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -34,6 +36,15 @@ pub(crate) struct Description {
     pub(crate) problem: Option<String>,
     pub(crate) footers: Footers,
     pub(crate) self_contained: bool,
+    /// The file name of the native meta. Releases up to 0.3.0 store neither this field nor the next two.
+    #[serde(default)]
+    pub(crate) meta: Option<String>,
+    /// Whether `native backup` took it, so that it has the whole database.
+    #[serde(default)]
+    pub(crate) whole: bool,
+    /// Whether it was stored with `--encrypted-segments`.
+    #[serde(default)]
+    pub(crate) encrypted: bool,
 }
 
 impl Description {
@@ -62,6 +73,8 @@ pub(crate) struct Stored {
     pub(crate) info: SnapshotInfo,
     pub(crate) native: Description,
     pub(crate) is_held: bool,
+    /// Unknown until [`super::Declarations::apply`].
+    pub(crate) extent: Extent,
     /// The known damage to the vault's copy.
     pub(crate) damage: Option<String>,
     /// Whether it was dropped after the catalog was read.
@@ -82,8 +95,15 @@ impl Stored {
         (!self.is_intact(), self.native.status, std::cmp::Reverse(self.info.totals.files))
     }
 
-    pub(crate) fn is_copy_of(&self, head: &Head) -> bool {
-        self.native.label == head.label && Some(&*self.native.info) == head.info_name()
+    /// The source, label and info, which all copies of one backup share.
+    pub(crate) fn backup(&self) -> (&str, &str, &str) {
+        (&self.info.cluster_id, &self.native.label, &self.native.info)
+    }
+
+    pub(crate) fn is_copy_of(&self, source: &Source, head: &Head) -> bool {
+        self.native.label == head.label
+            && Some(&*self.native.info) == head.info_name()
+            && source.is_origin_of(&self.info.cluster_id)
     }
 
     /// Two clusters that share a repository may both have a database of this name.
@@ -93,7 +113,16 @@ impl Stored {
 
     pub(crate) fn candidate(&self) -> Candidate<'_> {
         let (time_ms, has_data) = (self.info.backup_time_ms, self.info.content == Content::All);
-        Candidate { time_ms, is_sound: self.is_sound(), has_data, tables: &self.info.tables }
+        let (backup, meta) = ((&*self.native.label, &*self.native.info), self.native.meta.as_deref());
+        Candidate {
+            backup,
+            meta,
+            extent: self.extent,
+            time_ms,
+            is_sound: self.is_sound(),
+            has_data,
+            tables: &self.info.tables,
+        }
     }
 
     /// The records of one manifest part, which can be trusted only once all are read. A missing part is `Corrupt`.
@@ -105,13 +134,32 @@ impl Stored {
         Ok(records)
     }
 
+    /// Visits each file, except those of a damaged manifest part.
+    pub(crate) async fn visit_files(&self, vault: &Repository, mut visit: impl FnMut(&FileRecord)) -> Result<()> {
+        for part in &self.info.manifests {
+            match self.records(vault, &part.name).await {
+                Err(error) if error.kind() == ErrorKind::Corrupt => {}
+                records => records?.iter().flat_map(TabletRecord::files).for_each(&mut visit),
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the snapshot's info; `None` if it is not a native one, or was dropped meanwhile.
     async fn read(vault: &Repository, listed: &Listed) -> Result<Option<Stored>> {
         let Some(native) = Description::of(listed) else { return Ok(None) };
         let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
         let damage = listed.health.damage().map(str::to_owned);
         match vault.read_info(&id).await {
-            Ok(info) => Ok(Some(Stored { id, info, native, is_held: listed.held, damage, is_dropped: false })),
+            Ok(info) => Ok(Some(Stored {
+                id,
+                info,
+                native,
+                is_held: listed.held,
+                extent: Extent::Unknown,
+                damage,
+                is_dropped: false,
+            })),
             // With `Conflict`, two runs have just committed it, and one is about to withdraw.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(None),
             Err(error) => Err(error),
@@ -171,19 +219,38 @@ impl Catalog {
     }
 
     /// The positions of the copies of a native snapshot.
-    pub(crate) fn copies_of<'a>(&'a self, head: &'a Head) -> impl Iterator<Item = usize> + 'a {
-        (0..self.stored.len()).filter(|at| self.stored[*at].is_copy_of(head))
+    pub(crate) fn copies_of<'a>(&'a self, source: &'a Source, head: &'a Head) -> impl Iterator<Item = usize> + 'a {
+        (0..self.stored.len()).filter(|at| self.stored[*at].is_copy_of(source, head))
+    }
+
+    /// The copies of the same backup as `one`, itself included.
+    pub(crate) fn siblings<'a>(&'a self, one: &'a Stored) -> impl Iterator<Item = &'a Stored> {
+        self.stored.iter().filter(|other| !other.is_dropped && other.backup() == one.backup())
+    }
+
+    /// Takes over the result of a verification of the whole vault, which a full vault could not record.
+    pub(crate) async fn update_damage(&mut self, vault: &Repository, report: &Report) -> Result<()> {
+        let (listed, _) = vault.overview(None).await?;
+        let recorded = BTreeMap::from_iter(
+            listed.iter().map(|one| ((&*one.entry.label, &*one.entry.timestamp), one.health.damage())),
+        );
+        for one in &mut self.stored {
+            let known = recorded.get(&(one.id.label(), one.id.timestamp())).copied().flatten().map(str::to_owned);
+            let found =
+                report.findings.iter().find(|found| found.truncated || found.snapshots.contains(one.id.label()));
+            let unrecorded = one.damage.take().or(found.map(|found| format!("{}: {}", found.object, found.problem)));
+            one.damage = known.or(unrecorded.filter(|_| report.is_unrecorded()));
+        }
+        Ok(())
     }
 
     /// The native label if it is free and valid here. Otherwise one with a suffix, the same in concurrent runs.
     pub(crate) fn free_label(&self, head: &Head) -> String {
         let is_free = |label: &String| !self.labels.contains(label) && coffer_repo::layout::check_label(label).is_ok();
-        let valid = head.label.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '_' });
-        let stem: String = valid.take(MAX_STEM_CHARS).collect();
         let with_suffix = |attempt: u32| {
             let hash =
                 Checksum::of(format!("{}/{}/{attempt}", head.label, head.info_name().unwrap_or_default()).as_bytes());
-            format!("{stem}-{}", &hash.to_string()[..8])
+            suffixed_label_start(&head.label) + &hash.to_string()[..SUFFIX_DIGITS]
         };
         std::iter::once(head.label.clone()).chain((0..).map(with_suffix)).find(is_free).unwrap_or_default()
     }

@@ -20,6 +20,8 @@ const SMALL_FILE_BYTES: u64 = 4 << 20;
 const FILES_AHEAD: usize = 16;
 const BYTES_AHEAD: u32 = 12 << 20;
 const CHUNK_BYTES: usize = 1 << 20;
+/// Bounds the records that the packs in flight hold in memory.
+const MAX_FILES_PER_PACK: usize = 8_192;
 /// Packs per folder, and the folders that hold no metadata packs.
 const PACKS_PER_LANE: usize = 10_000;
 const LANES: usize = 0xfe;
@@ -49,7 +51,9 @@ impl Packer {
             let id = PackId::random(self.job, (number / PACKS_PER_LANE % LANES) as u8);
             task::spawn(async move { Policy::STORE.run(|| packer.put(id, &files)).await })
         };
-        stream::iter(plan.packs).enumerate().map(put).buffer_unordered(CONCURRENT_PACKS).boxed()
+        let packs =
+            plan.packs.into_iter().flat_map(|pack| Vec::from_iter(pack.chunks(MAX_FILES_PER_PACK).map(<[_]>::to_vec)));
+        stream::iter(packs).enumerate().map(put).buffer_unordered(CONCURRENT_PACKS).boxed()
     }
 
     async fn put(&self, id: PackId, files: &[usize]) -> Result<Vec<Packed>> {

@@ -4,7 +4,7 @@ use super::catalog::Stored;
 use crate::native::meter::Meter;
 use crate::native::source::{Listing, Reader};
 use coffer_repo::verify::{Depth, Finding, PackContents, Request, Scope, Selection, Stamp, Verified};
-use coffer_repo::{PackId, Repository};
+use coffer_repo::{FileRecord, PackId, Repository};
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use std::collections::{BTreeSet, HashSet};
@@ -97,15 +97,11 @@ pub(crate) async fn common_blobs(vault: &Repository, snapshots: &[&Stored]) -> R
     let mut common: Option<Blobs> = None;
     for stored in snapshots {
         let mut blobs = Blobs::new();
-        for part in &stored.info.manifests {
-            let records = match stored.records(vault, &part.name).await {
-                Err(error) if error.kind().is_transient() => return Err(error),
-                records => records.unwrap_or_default(),
-            };
-            let own = records.iter().flat_map(|record| record.files()).filter(|file| file.length > 0);
-            let own = own.filter_map(|file| Some((file.pack_id().ok()?, file.offset)));
+        let add = |file: &FileRecord| {
+            let own = file.pack_id().ok().filter(|_| file.length > 0).map(|pack| (pack, file.offset));
             blobs.extend(own.filter(|blob| common.as_ref().is_none_or(|common| common.contains(blob))));
-        }
+        };
+        stored.visit_files(vault, add).await?;
         common = Some(blobs);
     }
     Ok(common.unwrap_or_default())
@@ -119,8 +115,8 @@ pub(crate) async fn holds(vault: &Repository, stored: &Stored, reader: &Reader, 
             let Some(at) = listing.find(&file.name).filter(|at| listing.files[*at].bytes == file.length) else {
                 continue;
             };
-            is_held[at] = listing.files[at].md5().is_some()
-                || reader.open_listed(listing, at).await?.hashes().await?.blake3 == file.checksum()?;
+            is_held[at] =
+                listing.files[at].md5().is_some() || reader.hashes(listing, at).await?.blake3 == file.checksum()?;
         }
     }
     Ok(listing.unreadable.is_empty() && !is_held.contains(&false))

@@ -6,7 +6,8 @@
 
 use super::catalog::{Catalog, Stored};
 use crate::native::finding::Status;
-use crate::native::format::layout::{self, Md5};
+use crate::native::format::layout;
+use crate::native::format::name::Name;
 use crate::native::source::{Digest, Footers, Listing, Segments, Snapshot};
 use coffer_repo::{Checksum, FileRecord, PackId, Repository, TabletRecord};
 use coffer_stdx::Result;
@@ -71,7 +72,9 @@ struct Search<'a> {
     listing: &'a Listing,
     time_ms: u64,
     /// The files that have an MD5, sorted by MD5, size and name.
-    wanted: Vec<(Md5, u64, usize)>,
+    wanted: Vec<usize>,
+    /// Whether missing footers are of no concern.
+    is_encrypted: bool,
     /// By the position in `wanted` of the first file with some MD5 and size: a stored file with both.
     alike: HashMap<usize, Place>,
     reuse: Reuse,
@@ -79,10 +82,16 @@ struct Search<'a> {
 
 impl Reuse {
     /// Searches the manifests of `bases`. With `repacks`, packs that are mostly unused are left to expire.
-    pub(super) async fn find(vault: &Repository, new: &Snapshot, bases: &[&Stored], repacks: bool) -> Result<Reuse> {
+    pub(super) async fn find(
+        vault: &Repository,
+        new: &Snapshot,
+        bases: &[&Stored],
+        repacks: bool,
+        is_encrypted: bool,
+    ) -> Result<Reuse> {
         let index = vault.index_bases(&Vec::from_iter(bases.iter().map(|base| base.info.clone()))).await?;
         let avoided = if repacks { &index.unusable | &index.sparse } else { index.unusable };
-        let mut search = Search::new(&new.listing, new.backup.time_ms);
+        let mut search = Search::new(&new.listing, new.backup.time_ms, is_encrypted);
         for part in &index.parts {
             let Some(base) = bases.iter().find(|base| base.id == part.snapshot) else { continue };
             match base.records(vault, &part.name).await {
@@ -96,13 +105,12 @@ impl Reuse {
 }
 
 impl<'a> Search<'a> {
-    fn new(listing: &'a Listing, time_ms: u64) -> Search<'a> {
+    fn new(listing: &'a Listing, time_ms: u64, is_encrypted: bool) -> Search<'a> {
         let files = &listing.files;
-        let mut wanted: Vec<_> =
-            (0..files.len()).filter_map(|at| Some((files[at].md5()?, files[at].bytes, at))).collect();
-        wanted.sort_unstable_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then_with(|| files[a.2].name.cmp(&files[b.2].name)));
+        let mut wanted = Vec::from_iter((0..files.len()).filter(|at| files[*at].md5().is_some()));
+        wanted.sort_unstable_by_key(|at| (files[*at].md5(), files[*at].bytes, &files[*at].name));
         let reuse = Reuse { places: vec![None; files.len()], ..Reuse::default() };
-        Search { listing, time_ms, wanted, alike: HashMap::new(), reuse }
+        Search { listing, time_ms, wanted, is_encrypted, alike: HashMap::new(), reuse }
     }
 
     fn offer(&mut self, record: &TabletRecord, base: &Stored, avoided: &BTreeSet<PackId>) -> Result<()> {
@@ -121,21 +129,21 @@ impl<'a> Search<'a> {
     }
 
     fn offer_file(&mut self, file: &FileRecord, place: Place, base: &Stored) {
-        let (name, files) = (layout::split_folder(&file.name).1, &self.listing.files);
-        let Some((stem, md5)) = layout::split_md5(name) else { return };
-        let start = self.wanted.partition_point(|(other, bytes, _)| (*other, *bytes) < (md5, file.length));
+        let (name, files) = (Name::new(layout::split_folder(&file.name).1), &self.listing.files);
+        let (content, content_of) = ((name.md5(), file.length), |at: &usize| (files[*at].md5(), files[*at].bytes));
+        let start = self.wanted.partition_point(|at| content_of(at) < content);
         let rest = &self.wanted[start..];
-        let alike = &rest[..rest.partition_point(|(other, bytes, _)| (*other, *bytes) == (md5, file.length))];
-        let from_name = &alike[alike.partition_point(|(.., at)| *files[*at].name < *name)..];
-        let (is_segment, footers) = (stem.ends_with(".dat"), base.native.footers);
+        let alike = &rest[..rest.partition_point(|at| content_of(at) == content)];
+        let from_name = &alike[alike.partition_point(|at| files[*at].name < name)..];
+        let (is_segment, footers) = (name.has_extension(".dat"), base.native.footers);
         let named = match footers {
             _ if base.info.backup_time_ms > self.time_ms => &[],
             // The vault does not know which segment lacked its footer, so all are read again.
-            Footers::Some if is_segment => &[],
-            _ => &from_name[..from_name.partition_point(|(.., at)| *files[*at].name == *name)],
+            Footers::Some if is_segment && !self.is_encrypted => &[],
+            _ => &from_name[..from_name.partition_point(|at| files[*at].name == name)],
         };
-        if named.first().is_some_and(|(.., at)| self.reuse.places[*at].is_none()) {
-            for &(.., at) in named {
+        if named.first().is_some_and(|at| self.reuse.places[*at].is_none()) {
+            for &at in named {
                 self.reuse.places[at] = Some(place);
                 if is_segment {
                     self.reuse.segments.note(at, footers == Footers::All);
@@ -149,9 +157,10 @@ impl<'a> Search<'a> {
 
     fn finish(self) -> Reuse {
         let (Search { listing, wanted, alike, mut reuse, .. }, mut start) = (self, 0);
-        for group in wanted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
+        let content_of = |at: &usize| (listing.files[*at].md5(), listing.files[*at].bytes);
+        for group in wanted.chunk_by(|a, b| content_of(a) == content_of(b)) {
             let (stored, mut first) = (alike.get(&start), None);
-            for &(.., at) in group {
+            for &at in group {
                 match (reuse.places[at], stored, first) {
                     (Some(_), ..) => {}
                     (None, Some(place), _) => {

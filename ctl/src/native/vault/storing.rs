@@ -6,6 +6,7 @@ use super::catalog::{Catalog, Description, Stored};
 use super::lease::Held;
 use super::packing::Packer;
 use super::reuse::{self, Place, Reuse};
+use crate::native::retention::Extent;
 use crate::native::source::{Footers, Listing, Segments, Snapshot, Source};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{
@@ -29,6 +30,8 @@ pub(crate) struct Job<'a> {
     pub(crate) prefix: PackPrefix,
     /// Whether to store again the files in packs that are mostly unused, so that retention can free those.
     pub(crate) repacks: bool,
+    /// Whether `native backup` took it.
+    pub(crate) is_whole: bool,
 }
 
 pub(crate) struct Done {
@@ -63,7 +66,9 @@ impl Job<'_> {
             lease.release().await;
             return Ok(REFUSED);
         }
-        let Some(footers) = self.transfer(&mut reuse).await? else { return Ok(REFUSED) };
+        let Some(segments) = self.transfer(&mut reuse).await? else { return Ok(REFUSED) };
+        let plain = catalog.tables_with_footers(&self.source.id(), &self.snapshot.backup.database);
+        let footers = self.source.judge_segments(self.snapshot, segments, plain).await?;
         let Reuse { places, fresh, .. } = reuse;
         self.source.reader.meter.begin(format!("committing {}", self.snapshot.head.label), None);
         let manifests = self.write_manifests(places).await?;
@@ -79,7 +84,7 @@ impl Job<'_> {
     /// Finds the reusable files, and checks the headers of the tablets that have changed.
     async fn check(&mut self, bases: &[&Stored]) -> Result<Reuse> {
         let listing = Arc::clone(&self.snapshot.listing);
-        let mut reuse = Reuse::find(self.vault, self.snapshot, bases, self.repacks).await?;
+        let mut reuse = Reuse::find(self.vault, self.snapshot, bases, self.repacks, self.source.is_encrypted).await?;
         let proven = std::mem::take(&mut reuse.proven);
         let is_proven = |folder: &_| !proven.is_empty() && proven.contains(&listing.digest_of(folder));
         self.snapshot.check_headers(&self.source.reader, is_proven).await?;
@@ -87,7 +92,7 @@ impl Job<'_> {
     }
 
     /// Gives every file its place. `None` as soon as one is damaged.
-    async fn transfer(&mut self, reuse: &mut Reuse) -> Result<Option<Footers>> {
+    async fn transfer(&mut self, reuse: &mut Reuse) -> Result<Option<Segments>> {
         let (listing, reader) = (Arc::clone(&self.snapshot.listing), &self.source.reader);
         let bytes = reuse.fresh.iter().chain(reuse.twins.keys()).map(|file| listing.files[*file].bytes).sum();
         reader.meter.begin(format!("storing {}", self.snapshot.head.label), Some(bytes));
@@ -108,7 +113,7 @@ impl Job<'_> {
         }
         reuse.fresh.extend(&different);
         let is_intact = self.pack(different, &mut reuse.places, &mut segments).await?;
-        Ok(is_intact.then(|| self.snapshot.judge_segments(segments)))
+        Ok(is_intact.then_some(segments))
     }
 
     /// Returns whether all `files` are intact.
@@ -205,8 +210,11 @@ impl Job<'_> {
             problem: findings.worst().map(ToString::to_string),
             footers,
             self_contained: *is_self_contained,
+            meta: head.meta.clone(),
+            whole: self.is_whole,
+            encrypted: self.source.is_encrypted,
         };
-        Ok(Stored { id, info, native, is_held: false, damage: None, is_dropped: false })
+        Ok(Stored { id, info, native, is_held: false, extent: Extent::Unknown, damage: None, is_dropped: false })
     }
 
     async fn commit(&self, stored: Stored, bases: &[&Stored]) -> Result<Stored> {

@@ -1,69 +1,67 @@
-//! `native restore`: writes a snapshot from the vault into a native repository.
+//! `native restore`: writes snapshots from the vault into a native repository.
 //!
-//! The order is a marker, the files, the meta, `__repo_info` if there is none, the info, and the removal of the marker.
-//! After a crash the label is complete or has no info, and the marker lets the same command continue.
+//! Modules, bottom to top: `files`, `plan` | `label`, `statements`.
 
 mod files;
+mod label;
+mod plan;
 mod statements;
 
-use super::finding::Status;
-use super::format::info::{Product, printable};
+pub(super) use plan::{Plan, Wanted};
+
+use super::format::info::{self, MAX_INFO_BYTES, Product, printable};
 use super::format::layout::{self, DORIS_ROOT, LABEL_PREFIX, REPO_INFO, RESTORING, STARROCKS_ROOT};
 use super::meter::Meter;
-use super::source::{Digest, Listing, roots_at};
-use super::vault::{Catalog, Held, Stored};
-use crate::repository::{Outcome, Verdict, size};
-use coffer_repo::{FileRecord, Repository};
-use coffer_stdx::error::Context;
+use super::source::roots_at;
+use super::vault::{Catalog, Held, Packs, ReadBack, Stored};
+use crate::repository::backups::{self, Choice};
+use crate::repository::{Outcome, size};
+use coffer_repo::{Checksum, Repository};
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::{PutOptions, Store, from_bytes, path};
+use coffer_store::{Store, path, read_all};
 use files::Writer;
-use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::json;
+use label::Contents;
+use plan::Pick;
+use serde_json::{Value, json};
 use statements::Place;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const MARKER: &str = "cofferctl native restore is writing this snapshot. Run it again to finish.\n";
+/// How much of the original repository's name a new name keeps. Both products allow 64 characters.
+const MAX_STEM_CHARS: usize = 40;
 
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) store: Arc<dyn Store>,
     pub(super) location: String,
     pub(super) properties: BTreeMap<String, String>,
-    /// By default, the name of the repository that the snapshot came from.
     pub(super) repository: Option<String>,
+    /// Whether to leave out the tablets that the printed statements do not read.
+    pub(super) only_needed: bool,
+    pub(super) dry_run: bool,
 }
 
-/// The best copy of the one snapshot with this native or vault label.
-pub(super) async fn choose(vault: &Repository, label: &str, timestamp: Option<&str>) -> Result<Stored> {
-    let Catalog { mut stored, unreadable, .. } = Catalog::read(vault).await?;
-    let has_time =
-        |one: &Stored| timestamp.is_none_or(|time| time == one.native.timestamp() || time == one.id.timestamp());
-    stored.retain(|one| (one.native.label == label || one.id.label() == label) && has_time(one));
-    let identity = |one: &Stored| (one.native.label.clone(), one.native.info.clone());
-    if let Some(exact) = stored.iter().find(|one| timestamp.is_some() && one.id.label() == label).map(identity) {
-        stored.retain(|one| identity(one) == exact);
+/// The best copy of the one backup with this native or vault label.
+pub(super) async fn choose(vault: &Repository, catalog: &Catalog, choice: Choice<'_>) -> Result<Stored> {
+    let copies = backups::equal_copies(vault, choice).await?;
+    let is_copy = |one: &&Stored| {
+        copies.iter().any(|copy| (&*copy.entry.label, &*copy.entry.timestamp) == (one.id.label(), one.id.timestamp()))
+    };
+    if let Some(best) = catalog.stored.iter().filter(is_copy).min_by_key(|one| one.rank()) {
+        return Ok(best.clone());
     }
-    if BTreeSet::from_iter(stored.iter().map(identity)).len() > 1 {
-        let times =
-            BTreeSet::from_iter(stored.iter().map(|one| format!("{} ({})", one.native.timestamp(), one.id.label())));
-        let times = Vec::from_iter(times).join(", ");
-        return Err(Error::invalid(format!("label '{label}' has several snapshots; choose with --timestamp: {times}")));
-    }
-    // An unreadable snapshot may be another one of this label.
-    let may_be_meant =
-        |problem: &&String| problem.starts_with(&format!("{label}:")) && (timestamp.is_none() || stored.is_empty());
-    if let Some(problem) = unreadable.iter().find(may_be_meant) {
-        return Err(Error::corrupt(format!("the vault cannot read {problem}")));
-    }
-    stored.into_iter().min_by_key(Stored::rank).ok_or_else(|| {
-        let of = timestamp.map(|time| format!(" of {time}")).unwrap_or_default();
-        Error::invalid(format!(
-            "vault '{}' has no snapshot '{label}'{of} from Doris or StarRocks; see `cofferctl repository list`",
-            vault.info().name
-        ))
-    })
+    let (label, of) = (choice.label, choice.timestamp.map(|time| format!(" of {time}")).unwrap_or_default());
+    let labels = || copies.iter().map(|copy| &*copy.entry.label).chain([label]);
+    Err(
+        match catalog.unreadable.iter().find(|problem| labels().any(|label| problem.starts_with(&format!("{label}:"))))
+        {
+            Some(problem) => Error::corrupt(format!("the vault cannot read {problem}")),
+            None => Error::invalid(format!(
+                "vault '{}' has no snapshot '{label}'{of} from Doris or StarRocks; see `cofferctl repository list`",
+                vault.info().name
+            )),
+        },
+    )
 }
 
 /// The folder in which the product looks for the repository `name`.
@@ -74,129 +72,159 @@ fn root_for(stored: &Stored, name: &str, existing: &[String]) -> String {
     if stored.native.product == Product::StarRocks && takes_own { starrocks } else { doris }
 }
 
-pub(super) async fn run(vault: &Repository, stored: &Stored, target: &Target, meter: &Meter) -> Result<Outcome> {
-    let original = layout::repository_name(&stored.native.root).unwrap_or_default();
-    let name = target.repository.as_deref().unwrap_or(original);
-    if name != original {
-        coffer_repo::layout::check_name(name)?;
-    }
-    let place = Place { location: &target.location, properties: &target.properties, repository: name };
-    let root = root_for(stored, name, &roots_at(&*target.store).await?);
-    let folder = path::join(&root, &format!("{LABEL_PREFIX}{}", stored.native.label));
-    let staging = (place.is_folder() || place.is_hdfs()).then(|| path::join(&folder, RESTORING));
-    let writer =
-        Writer { vault: vault.clone(), store: Arc::clone(&target.store), folder, staging, meter: meter.clone() };
-    let repo_info = stored.native.repo_info.clone().filter(|_| name == original).unwrap_or_else(|| {
-        json!({"name": name, "create_time": jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S").to_string()})
-            .to_string()
-            .into()
-    });
+fn original_name(stored: &Stored) -> &str {
+    layout::repository_name(&stored.native.root).unwrap_or_default()
+}
+
+/// For a restore by time, the default is a name that the original cluster does not have yet. A repeated command gets the same.
+fn repository_name(plan: &Plan, target: &Target) -> String {
+    let original = original_name(&plan.picks[0].stored);
+    let fresh = || {
+        let contents = Vec::from_iter(plan.picks.iter().map(|pick| (&pick.stored.native.info, &pick.tables)));
+        let hash = Checksum::of(json!([target.location, target.only_needed, contents]).to_string().as_bytes());
+        format!("{}_restore_{}", String::from_iter(original.chars().take(MAX_STEM_CHARS)), &hash.to_string()[..8])
+    };
+    target.repository.clone().unwrap_or_else(|| if plan.is_by_time { fresh() } else { original.to_owned() })
+}
+
+/// One `native restore`, and what it has to say so far.
+struct WriteBack<'a> {
+    vault: &'a Repository,
+    plan: &'a Plan,
+    target: &'a Target,
+    meter: &'a Meter,
+    /// The repositories that the target had before.
+    roots: Vec<String>,
+    lines: Vec<String>,
+    warnings: Vec<String>,
+    statements: Vec<String>,
+    snapshots: Vec<Value>,
+}
+
+pub(super) async fn run(vault: &Repository, plan: &Plan, target: &Target, meter: &Meter) -> Result<Outcome> {
+    let (roots, (lines, statements, snapshots)) = (roots_at(&*target.store).await?, Default::default());
+    let mut work =
+        WriteBack { vault, plan, target, meter, roots, lines, warnings: plan.warnings.clone(), statements, snapshots };
+    let reads = plan.picks.iter().map(|pick| pick.stored.id.clone()).collect();
     // The vault may be read-only or full.
-    let lease = Held::take(vault, vec![stored.id.clone()], None).await.ok();
-    let written = write(&writer, stored, &path::join(&root, REPO_INFO), repo_info).await;
+    let lease = if target.dry_run { None } else { Held::take(vault, reads, None).await.ok() };
+    let written = work.write_all().await;
     if let Some(lease) = lease {
         lease.release().await;
     }
-    written?;
-    Ok(outcome(stored, place, &writer.folder))
+    written.map(|()| work.outcome())
 }
 
-async fn write(writer: &Writer, stored: &Stored, repo_info_path: &str, repo_info: Vec<u8>) -> Result<()> {
-    let (store, folder, native) = (&*writer.store, &writer.folder, &stored.native);
-    let (markers, existing) = (path::join(folder, RESTORING), Listing::read(store, folder).await?);
-    let marker = path::join(&markers, &native.listing);
-    if !existing.is_empty() && existing.markers.iter().all(|found| found.path != marker) {
-        return Err(Error::invalid(format!(
-            "cannot write snapshot {}: '{folder}' already exists at the target, and is never overwritten. Choose another \
-             location or --to-repository",
-            native.label
-        )));
-    }
-    store
-        .put_metadata(&marker, from_bytes(MARKER), PutOptions::default())
-        .await
-        .context(|| format!("write '{marker}'"))?;
-    let unfinished = |error: Error| {
-        let advice = match error.kind() {
-            ErrorKind::Corrupt => {
-                "see `cofferctl repository verify`, and restore another snapshot or from a copy of the vault"
+impl WriteBack<'_> {
+    async fn write_all(&mut self) -> Result<()> {
+        let (name, picks) = (repository_name(self.plan, self.target), &self.plan.picks);
+        for (at, pick) in picks.iter().enumerate() {
+            // A repository has room for one snapshot of each label.
+            let name = match picks[..at]
+                .iter()
+                .filter(|other| other.stored.native.label == pick.stored.native.label)
+                .count()
+            {
+                0 => name.clone(),
+                before => format!("{name}_{}", before + 1),
+            };
+            let written = self.write(pick, &name).await;
+            if !self.target.dry_run && written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+                // Record the damage if the vault allows that, so that later commands repair or avoid it.
+                ReadBack::new(self.vault, self.meter).check(&mut pick.stored.clone(), Packs::All).await.ok();
             }
-            _ => "run the command again to continue",
-        };
-        Error::new(error.kind(), format!("{error}. '{folder}' has no info, so no cluster restores it; {advice}"))
-    };
-    let info = write_all_but_info(writer, stored, existing).await.map_err(unfinished)?;
-    let finish = async {
-        match store
-            .put_metadata(repo_info_path, from_bytes(repo_info), PutOptions { create_new: true, length_hint: None })
-            .await
-        {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            written => written.map(drop).context(|| format!("write '{repo_info_path}'"))?,
+            written?;
         }
-        writer.write_all(stream::iter([Ok(info)])).await
-    };
-    finish.await.map_err(unfinished)?;
-    store
-        .delete(&markers, true)
-        .await
-        .context(|| format!("the snapshot is complete, but '{markers}' cannot be deleted"))
-}
-
-/// Returns the record of the info, unless that exists already.
-async fn write_all_but_info(writer: &Writer, stored: &Stored, existing: Listing) -> Result<Vec<FileRecord>> {
-    let (native, mut top) = (&stored.native, Vec::new());
-    writer
-        .meter
-        .begin(format!("writing {}", native.label), Some(stored.info.totals.bytes.saturating_sub(existing.bytes())));
-    let is_there =
-        |file: &FileRecord| existing.find(&file.name).is_some_and(|at| existing.files[at].bytes == file.length);
-    let parts = stream::iter(&stored.info.manifests).then(|part| stored.records(&writer.vault, &part.name));
-    let batches = parts.map_ok(|records| {
-        let files = records.into_iter().flat_map(|record| record.rowsets).flat_map(|rowset| rowset.files);
-        let (below, own): (Vec<_>, Vec<_>) =
-            files.filter(|file| !is_there(file)).partition(|file| file.name.contains('/'));
-        top.extend(own);
-        below
-    });
-    writer.write_all(batches).await?;
-    let (infos, metas): (Vec<_>, _) = top.into_iter().partition(|file| layout::info_timestamp(&file.name).is_some());
-    writer.write_all(stream::iter([Ok(metas)])).await?;
-    let mut digest: Digest = Listing::digest_now(&*writer.store, &writer.folder).await?;
-    infos.iter().for_each(|info| digest.add(&info.name, info.length));
-    if digest.to_string() != native.listing {
-        return Err(Error::conflict(
-            "the target does not list exactly the snapshot's files; check that nothing else writes there",
-        ));
+        Ok(())
     }
-    Ok(infos)
+
+    async fn write(&mut self, pick: &Pick, name: &str) -> Result<()> {
+        let (target, native, is_renamed) = (self.target, &pick.stored.native, name != original_name(&pick.stored));
+        if is_renamed {
+            coffer_repo::layout::check_name(name)?;
+        }
+        let place = Place { location: &target.location, properties: &target.properties, repository: name };
+        let root = root_for(&pick.stored, name, &self.roots);
+        let folder = path::join(&root, &format!("{LABEL_PREFIX}{}", native.label));
+        let staging = (place.is_folder() || place.is_hdfs()).then(|| path::join(&folder, RESTORING));
+        let writer = Writer {
+            vault: self.vault.clone(),
+            store: Arc::clone(&target.store),
+            folder,
+            staging,
+            meter: self.meter.clone(),
+        };
+        let repo_info = native.repo_info.clone().filter(|_| !is_renamed).unwrap_or_else(|| {
+            json!({"name": name, "create_time": jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S").to_string()})
+                .to_string()
+                .into()
+        });
+        let contents = Contents::of(self.vault, pick, target.only_needed).await?;
+        let is_there = self.plan.is_by_time && contents.is_written(&writer).await?;
+        if !target.dry_run && !is_there {
+            label::write(&writer, &contents, &path::join(&root, REPO_INFO), repo_info).await?;
+        }
+        if !target.dry_run && native.product == Product::StarRocks && has_expired(&writer, &native.info).await? {
+            let name = plan::name_of(&pick.stored);
+            self.warnings.push(format!(
+                "the ttl of {name} has passed, so StarRocks deletes it unless its repository is READ ONLY"
+            ));
+        }
+        if self.snapshots.is_empty() {
+            let product = native.product;
+            self.warnings.extend(place.is_folder().then(|| {
+                format!(
+                    "{product:?} cannot read a local folder; serve it over S3 or HDFS, and fill in that location below"
+                )
+            }));
+            self.warnings.extend((self.roots.len() == 1 && self.roots[0] != root).then(|| {
+                "the location now has two repositories, so `cofferctl native` needs --repository there".to_owned()
+            }));
+        }
+        let create = statements::create(native.product, place);
+        self.statements.extend(Some(create).filter(|create| !self.statements.contains(create)));
+        self.statements.push(statements::restore(pick, name));
+        let (Contents { files, bytes, .. }, folder) = (contents, writer.folder);
+        let verb = if is_there {
+            "already wrote"
+        } else if target.dry_run {
+            "would write"
+        } else {
+            "wrote"
+        };
+        self.lines.push(format!("{verb} {files} files ({}) to {}", size(bytes), printable(&folder)));
+        self.snapshots.push(json!({
+            "snapshot": native.label, "timestamp": native.timestamp(), "status": native.status, "product": native.product,
+            "repository": name, "folder": folder, "files": files, "bytes": bytes,
+        }));
+        Ok(())
+    }
+
+    /// The JSON has the newest snapshot's fields at its top level too.
+    fn outcome(self) -> Outcome {
+        let WriteBack { plan, mut lines, warnings, statements, snapshots, .. } = self;
+        let (newest, mut json) = (&plan.picks[0].stored, snapshots[0].clone());
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.push(format!(
+            "In {:?}, fill in the placeholders and run this. Skip CREATE only if SHOW REPOSITORIES has this name with this location.",
+            newest.native.product
+        ));
+        lines.extend((json["repository"] == original_name(newest)).then(|| {
+            "If it has the name for another location, write the snapshot again with --to-repository NEW_NAME."
+                .to_owned()
+        }));
+        lines.extend(
+            (snapshots.len() > 1)
+                .then(|| "Start each RESTORE once SHOW RESTORE says FINISHED for the one before.".to_owned()),
+        );
+        lines.extend(statements.iter().map(|statement| format!("\n{statement}")));
+        (json["snapshots"], json["statements"], json["warnings"]) =
+            (json!(snapshots), json!(statements), json!(warnings));
+        Outcome { text: lines.join("\n"), json, verdict: plan.verdict }
+    }
 }
 
-fn outcome(stored: &Stored, place: Place<'_>, folder: &str) -> Outcome {
-    let (native, totals, statements) = (&stored.native, stored.info.totals, statements::statements(stored, place));
-    let mut warnings = Vec::from_iter(native.problem.as_ref().filter(|_| native.status != Status::Ok).map(|problem| {
-        format!(
-            "the snapshot's status was {} when it was stored, and it is written back as it was: {problem}",
-            native.status.name()
-        )
-    }));
-    warnings.extend(place.is_folder().then(|| {
-        format!(
-            "{:?} cannot read a local folder; serve it over S3 or HDFS, and fill in that location below",
-            native.product
-        )
-    }));
-    let mut lines = vec![format!("wrote {} files ({}) to {}", totals.files, size(totals.bytes), printable(folder))];
-    lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
-    lines.push(format!(
-        "In {:?}, fill in the placeholders and run this. Skip CREATE if it has the repository.",
-        native.product
-    ));
-    lines.extend(statements.iter().map(|statement| format!("\n{statement}")));
-    let json = json!({
-        "snapshot": native.label, "timestamp": native.timestamp(), "status": native.status, "product": native.product,
-        "repository": place.repository, "folder": folder, "files": totals.files, "bytes": totals.bytes,
-        "statements": statements, "warnings": warnings,
-    });
-    Outcome { text: lines.join("\n"), json, verdict: Verdict::Done }
+async fn has_expired(writer: &Writer, info: &str) -> Result<bool> {
+    let content = read_all(&*writer.store, &path::join(&writer.folder, info), MAX_INFO_BYTES).await?;
+    Ok(info::expiry_ms(content.into()).is_some_and(|expiry_ms| expiry_ms <= coffer_stdx::time::now_ms()))
 }

@@ -1,7 +1,11 @@
 //! The SQL with which Doris or StarRocks restores a write-back. Pure. Credentials appear as placeholders.
 
-use crate::native::format::info::{Product, printable};
-use crate::native::vault::Stored;
+use super::plan::Pick;
+use crate::native::format::info::{CATALOGS, Product, printable};
+use coffer_repo::TableSummary;
+use coffer_stdx::secret::is_secret_key;
+use coffer_store::{azure, hdfs};
+
 use coffer_store::s3::same_property;
 use std::collections::BTreeMap;
 
@@ -13,7 +17,9 @@ pub(super) struct Place<'a> {
     pub(super) repository: &'a str,
 }
 
-type Properties = Vec<(&'static str, String)>;
+const AUTHENTICATION: &str = "hadoop.security.authentication";
+
+type Properties<'a> = Vec<(&'a str, String)>;
 
 fn identifier(name: &str) -> String {
     format!("`{}`", printable(name).replace('`', "``"))
@@ -42,39 +48,83 @@ impl Place<'_> {
     }
 
     fn is_azure(&self) -> bool {
-        coffer_store::azure::serves(self.location, self.properties)
+        azure::serves(self.location, self.properties)
     }
 
     /// An S3 property under any of its spellings.
     fn given(&self, name: &str) -> Option<String> {
-        self.properties.iter().find(|(key, _)| same_property(key, name)).map(|(_, value)| public(value))
+        self.given_as(name, same_property)
+    }
+
+    fn given_as(&self, name: &str, is_same: fn(&str, &str) -> bool) -> Option<String> {
+        self.properties.iter().find(|(key, _)| is_same(key, name)).map(|(_, value)| public(value))
+    }
+
+    /// The settings of a nameservice, and the login under the product's own names.
+    fn hdfs_properties(&self, [user, principal, keytab]: [&'static str; 3]) -> Properties<'_> {
+        let settings = self
+            .properties
+            .iter()
+            .filter(|(key, _)| (key.starts_with("dfs.") || *key == "hadoop.rpc.protection") && !is_secret_key(key));
+        let mut properties = Vec::from_iter(settings.map(|(key, value)| (key.as_str(), value.clone())));
+        let given = |name| self.given_as(name, hdfs::same_property);
+        let is_kerberos =
+            given(AUTHENTICATION).is_some_and(|kind| kind.eq_ignore_ascii_case("kerberos")) || given(keytab).is_some();
+        match given(principal).or(is_kerberos.then(|| "<principal>".to_owned())) {
+            Some(name) => properties.extend([
+                (AUTHENTICATION, "kerberos".to_owned()),
+                (principal, name),
+                (keytab, "<path of the keytab>".to_owned()),
+            ]),
+            None => properties.push((user, given(user).unwrap_or_else(|| "<user>".to_owned()))),
+        }
+        properties
     }
 
     /// The word after WITH, the location and the properties.
-    fn access(&self, product: Product) -> (&'static str, String, Properties) {
+    fn access(&self, product: Product) -> (&'static str, String, Properties<'_>) {
         let location = if self.is_folder() { "s3://<bucket>/<prefix>".to_owned() } else { public(self.location) };
         let rest = location.split_once("://").map_or("", |(_, rest)| rest);
         let (authority, below) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let placeholder = |key: &'static str, what: &str| (key, format!("<{what}>"));
+        let file_system = match authority {
+            "" => self
+                .given_as("fs.defaultFS", hdfs::same_property)
+                .unwrap_or_else(|| "hdfs://<namenode>:<port>".to_owned()),
+            _ => format!("hdfs://{authority}"),
+        };
+        let container = authority.split('@').next().unwrap_or_default();
         match product {
             Product::Doris if self.is_hdfs() => {
-                let properties =
-                    vec![("fs.defaultFS", format!("hdfs://{authority}")), placeholder("hadoop.username", "user")];
-                ("HDFS", location, properties)
+                let mut properties =
+                    self.hdfs_properties(["hadoop.username", "hadoop.kerberos.principal", "hadoop.kerberos.keytab"]);
+                properties.insert(0, ("fs.defaultFS", file_system.clone()));
+                ("HDFS", file_system + below, properties)
             }
             Product::StarRocks if self.is_hdfs() => {
-                ("BROKER", location, vec![placeholder("username", "user"), placeholder("password", "password")])
+                let mut properties = self.hdfs_properties(["username", "kerberos_principal", "kerberos_keytab"]);
+                if properties.iter().any(|(key, _)| *key == "username") {
+                    properties.push(placeholder("password", "password"));
+                }
+                ("BROKER", file_system + below, properties)
             }
             Product::Doris if self.is_azure() => {
+                let endpoint = self.given_as("s3.endpoint", azure::same_property);
                 let properties = vec![
                     ("provider", "AZURE".to_owned()),
-                    placeholder("azure.endpoint", "endpoint"),
-                    placeholder("azure.account_name", "account"),
-                    placeholder("azure.account_key", "account key"),
+                    ("s3.endpoint", endpoint.unwrap_or_else(|| "<account>.blob.core.windows.net".to_owned())),
+                    placeholder("s3.region", "region"),
+                    placeholder("s3.access_key", "account"),
+                    placeholder("s3.secret_key", "account key"),
                 ];
-                ("S3", format!("s3://{}{below}", authority.split('@').next().unwrap_or_default()), properties)
+                ("S3", format!("s3://{container}{below}"), properties)
             }
             Product::StarRocks if self.is_azure() => {
+                let location = if authority.contains('@') {
+                    location
+                } else {
+                    format!("wasbs://{container}@<account>.blob.core.windows.net{below}")
+                };
                 let account = placeholder("azure.blob.storage_account", "account");
                 ("BROKER", location, vec![account, placeholder("azure.blob.shared_key", "account key")])
             }
@@ -95,7 +145,10 @@ impl Place<'_> {
         }
     }
 
-    fn s3_properties(&self, [endpoint, region, access_key, secret_key, path_style]: [&'static str; 5]) -> Properties {
+    fn s3_properties(
+        &self,
+        [endpoint, region, access_key, secret_key, path_style]: [&'static str; 5],
+    ) -> Properties<'_> {
         let mut properties = vec![
             (endpoint, self.given(endpoint).unwrap_or_else(|| "<endpoint>".to_owned())),
             (region, self.given(region).unwrap_or_else(|| "<region>".to_owned())),
@@ -107,23 +160,54 @@ impl Place<'_> {
     }
 }
 
-/// CREATE REPOSITORY and RESTORE.
-pub(super) fn statements(stored: &Stored, place: Place<'_>) -> [String; 2] {
-    let (native, repository) = (&stored.native, identifier(place.repository));
-    let (with, location, properties) = place.access(native.product);
-    let properties: Vec<_> =
-        properties.iter().map(|(key, value)| format!("    \"{key}\" = {}", literal(value))).collect();
-    [
-        format!(
-            "CREATE REPOSITORY {repository} WITH {with} ON LOCATION {} PROPERTIES (\n{}\n);",
-            literal(&location),
-            properties.join(",\n")
-        ),
-        format!(
-            "RESTORE SNAPSHOT {}.{} FROM {repository} PROPERTIES (\"backup_timestamp\" = {});",
-            identifier(&stored.info.database),
-            identifier(&native.label),
-            literal(native.timestamp())
-        ),
-    ]
+/// READ ONLY keeps StarRocks from deleting a snapshot whose `ttl` has passed.
+pub(super) fn create(product: Product, place: Place<'_>) -> String {
+    let (with, location, properties) = place.access(product);
+    let properties =
+        Vec::from_iter(properties.iter().map(|(key, value)| format!("    {} = {}", literal(key), literal(value))));
+    let (name, location) = (identifier(place.repository), literal(&location));
+    format!(
+        "CREATE READ ONLY REPOSITORY {name} WITH {with} ON LOCATION {location} PROPERTIES (\n{}\n);",
+        properties.join(",\n")
+    )
+}
+
+pub(super) fn restore(pick: &Pick, repository: &str) -> String {
+    let (info, native) = (&pick.stored.info, &pick.stored.native);
+    let object = |table: &TableSummary| {
+        let (name, partitions) =
+            (identifier(&table.name), Vec::from_iter(table.partitions.iter().map(|one| identifier(&one.name))));
+        if info.tables.contains(table) { name } else { format!("{name} PARTITION ({})", partitions.join(", ")) }
+    };
+    let database = if info.database == CATALOGS { String::new() } else { identifier(&info.database) + "." };
+    let on = (!pick.is_whole()).then(|| format!(" ON ({})", Vec::from_iter(pick.tables.iter().map(object)).join(", ")));
+    let (label, repository, on) = (identifier(&native.label), identifier(repository), on.unwrap_or_default());
+    format!(
+        "RESTORE SNAPSHOT {database}{label} FROM {repository}{on} PROPERTIES (\"backup_timestamp\" = {});",
+        literal(native.timestamp())
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_product_gets_a_location_and_properties_that_it_knows() {
+        let hdfs = "fs.defaultFS=hdfs://ns dfs.nameservices=ns kerberos_principal=me@R kerberos_keytab_content=SECRET";
+        let azure = "provider=AZURE s3.endpoint=https://a.blob.core.windows.net s3.secret_key=SECRET";
+        for (product, location, properties, expected) in [
+            (Product::Doris, "hdfs:///x", hdfs, r#""fs.defaultFS" = "hdfs://ns""#),
+            (Product::Doris, "hdfs:///x", hdfs, r#""hadoop.kerberos.principal" = "me@R""#),
+            (Product::StarRocks, "hdfs:///x", hdfs, r#"LOCATION "hdfs://ns/x""#),
+            (Product::StarRocks, "hdfs://ns/x", hdfs, r#""dfs.nameservices" = "ns""#),
+            (Product::Doris, "s3://box/x", azure, r#""s3.endpoint" = "https://a.blob.core.windows.net""#),
+            (Product::StarRocks, "s3://box/x", azure, "wasbs://box@<account>.blob.core.windows.net/x"),
+        ] {
+            let pairs = properties.split(' ').filter_map(|pair| pair.split_once('='));
+            let properties = &pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            let statement = create(product, Place { location, properties, repository: "r" });
+            assert!(statement.contains(expected) && !statement.contains("SECRET"), "{statement}");
+        }
+    }
 }
