@@ -128,7 +128,9 @@ async fn an_archive_that_is_behind_keeps_the_tablets_that_later_passes_replace()
     }
     let ids = partition_ids(&pair, "sales").await?;
     for change in ["ADD COLUMN extra INT", "DROP COLUMN extra"] {
-        pair.source.sql().run(&format!("ALTER TABLE shop.sales {change}")).await?;
+        let statement = format!("ALTER TABLE shop.sales {change}");
+        eventually("no pass is backing up the table", TIMEOUT, || async { pair.source.sql().run(&statement).await })
+            .await?;
     }
     pair.next_pass().await?;
     let is_replaced = partition_ids(&pair, "sales").await?.iter().all(|id| !ids.contains(id));
