@@ -120,6 +120,23 @@ class Identity(Case):
         self.assertEqual(self.manage("drop", "snap_1")["copies"], ["snap_1"])
         self.assert_restores(saved)
 
+    def test_a_hold_outlives_a_rotten_info(self):
+        saved = self.saved(self.series(2)[0])
+        self.vault()
+        self.manage("hold", "snap_1")
+        flip(next(self.safe.glob("*/__ss_snap_1/__info_*")))
+        self.vault(*BOTH, code=4)
+        self.assert_restores(saved)
+
+    def test_a_snapshot_that_has_lost_its_info_is_reported_and_kept(self):
+        first, _ = self.series(2)
+        self.vault()
+        remove(first.path)
+        folder = remove(next(self.safe.glob("*/__ss_snap_1/__info_*"))).parent
+        backdate(self.safe)
+        self.vault(code=4)
+        self.assertTrue(any(folder.glob("__manifest_*")))
+
     def test_each_source_has_its_own_copy(self):
         first, _ = self.series(2)
         archive = Repository(self.folder(), "doris-3", "archive")
@@ -160,7 +177,7 @@ class Rot(Case):
         self.rot(segment(snapshots[0]).read_bytes())
         self.ctl("native repair", self.safe, "--from", Repository(self.folder(), "doris-3").location, code=4)
         self.ctl("native repair", self.safe, "--from", independent, "--mode", "quick")
-        remove(self.packs()[0])
+        remove(max(self.packs(), key=lambda pack: pack.stat().st_size))
         flip(next(self.safe.glob("*/__ss_snap_1/__manifest_*.0.*")))
         self.ctl("native repair", self.safe, "--from", copy)
         for snapshot in snapshots:

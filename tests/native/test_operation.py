@@ -38,6 +38,12 @@ class ByTime(Case):
         for wrong in (("--as-of", "2020-01-01"), ("--tables", "absent"), ("--source", "absent")):
             self.ctl("native restore", self.safe, "--database", "shop", "--to", self.folder(), *wrong, code=2)
 
+    def test_a_time_whose_whole_backup_is_gone_is_no_success(self):
+        self.backup("part", only={"orders": ["p3"]})
+        self.backup("whole", 1)
+        self.vault()
+        self.assertEqual(self.restores("--as-of", "2026-03-01 12:00", code=1), [("part", "")])
+
     def test_two_snapshots_with_one_label_get_two_repositories(self):
         for number in (1, 2):
             snapshot = self.backup("part", number, only={"orders": [f"p{number}"]})

@@ -104,7 +104,7 @@ async fn describe(source: &Source, head: &Head) -> Result<(String, Vec<String>)>
             Decision::Replace(replaced) => replaced.by.into_iter().find(|at| !is_checked[*at]),
         };
         let Some(at) = unchecked else { break Vec::new() };
-        let checked = source.check(later[at - 1].0, false).await;
+        let checked = source.check(later[at - 1].0, true).await;
         (is_checked[at], series[at].is_sound) = (true, checked.is_ok_and(|one| one.findings.status() == Status::Ok));
     };
     let (time, tables) =

@@ -20,8 +20,9 @@ pub(super) async fn run(args: &NativeRepairArgs) -> Result<Outcome> {
         let repair = || Repair::new(&vault, &catalog, Donor::Vault(&other, &theirs), &meter);
         let mut report = repair().run(positions).await?;
         if copy_metadata(&other, &theirs, &vault, &mut report).await? {
+            // A pack that was rebuilt while a manifest was unreadable lacks the files that only this manifest names.
             let Report { damaged_objects, findings, damaged_snapshots, warnings, .. } =
-                repair().run(Repair::ONLY_SUSPECTS).await?;
+                repair().run(0..=u64::MAX).await?;
             report = Report {
                 damaged_objects,
                 findings,

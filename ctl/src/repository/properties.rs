@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn a_malformed_line_is_named_by_its_number_only() {
         let error = parse_file("a=1\nhunter2\n", Path::new("f")).unwrap_err();
-        assert_eq!(error.message(), "f, line 2: write it as KEY=VALUE");
+        assert_eq!(error.message(), r#"f, line 2: write it as KEY=VALUE, or as "key" = "value""#);
     }
 
     #[test]

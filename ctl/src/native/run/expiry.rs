@@ -78,7 +78,7 @@ impl Run<'_> {
 
     fn protection(&self, at: usize) -> Option<&'static str> {
         let awaited = self.awaited.contains(&at).then_some("--delete-source needs it until its source can be deleted");
-        self.catalog.siblings(&self.catalog.stored[at]).any(|copy| copy.is_held).then_some("it is on hold").or(awaited)
+        self.catalog.is_held(&self.catalog.stored[at]).then_some("it is on hold").or(awaited)
     }
 
     /// Returns why the snapshot stays, if it does.
@@ -103,6 +103,9 @@ impl Run<'_> {
 
     /// A prune reads every manifest, so it runs only if there may be something to free.
     pub(super) async fn prune(&mut self) -> Result<()> {
+        if self.catalog.has_lost_info {
+            return Ok(());
+        }
         if self.catalog.has_leftovers || !self.ended_leases.is_empty() || self.vault.has_expired_lease().await? {
             self.source.reader.meter.begin("pruning".to_owned(), None);
             let pruned = self.vault.prune(&self.remover(), false).await?;

@@ -152,7 +152,9 @@ impl Run<'_> {
             // One that is held or better than its copy is stored in any case, and then takes that copy's place.
             let mut copies = self.copies_of(head).into_iter().map(|copy| &self.catalog.stored[copy]);
             if !copies.any(|copy| copy.is_intact() || copy.is_held) && !self.options.has_taken(head) {
-                backups.extend(self.source.backup_of(head).await?.map(|backup| (at, backup)));
+                let backup =
+                    self.source.backup_of(head).await?.filter(|backup| !self.catalog.may_be_held(backup.time_ms));
+                backups.extend(backup.map(|backup| (at, backup)));
             }
         }
         Ok(backups)
@@ -277,7 +279,7 @@ impl Run<'_> {
         let copy = self.catalog.push(stored);
         (item.entry.vault_label, item.copy) = (Some(label.clone()), Some(copy));
         let stored = &self.catalog.stored[copy];
-        if !is_dry && self.catalog.siblings(stored).any(|other| other.is_held) {
+        if !is_dry && self.catalog.is_held(stored) {
             self.vault.set_hold(&stored.id, true).await?;
         }
         // A dropped snapshot with the same label and time may have left a record of its damage, which a check clears.

@@ -6,7 +6,7 @@ use crate::native::format::layout;
 use crate::native::retention::{Candidate, Extent};
 use crate::native::source::{Footers, Head, Source};
 use crate::repository::backups::{SUFFIX_DIGITS, suffixed_label_start};
-use coffer_repo::verify::Report;
+use coffer_repo::verify::{Depth, Report, Request, Scope, Selection};
 use coffer_repo::{
     Checksum, Content, FileRecord, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, TabletRecord,
 };
@@ -167,6 +167,15 @@ impl Stored {
     }
 }
 
+/// Whether an incomplete snapshot was once complete, as opposed to being written or dropped.
+async fn has_lost_info(vault: &Repository, one: &Listed) -> Result<bool> {
+    let scope = Scope::Label { label: one.entry.label.clone(), timestamp: Some(one.entry.timestamp.clone()) };
+    match Box::pin(vault.verify(&Request { scope, depth: Depth::Quick, selection: Selection::All }, &())).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        report => Ok(report?.findings.iter().any(|found| found.object.contains("/__info_"))),
+    }
+}
+
 pub(crate) fn missing_as_damage(error: Error) -> Error {
     if error.kind() == ErrorKind::NotFound { Error::corrupt(error.message()) } else { error }
 }
@@ -180,6 +189,10 @@ pub(crate) struct Catalog {
     pub(crate) has_leftovers: bool,
     /// Each entry that cannot be read, and why.
     pub(crate) unreadable: Vec<String>,
+    /// Whether a snapshot has lost its info. A prune would take its data for that of an interrupted run.
+    pub(crate) has_lost_info: bool,
+    /// The timestamps of the held snapshots whose info is unreadable or lost.
+    unreadable_holds: BTreeSet<String>,
 }
 
 impl Catalog {
@@ -198,7 +211,15 @@ impl Catalog {
 
     async fn add(&mut self, vault: &Repository, listed: &[Listed]) -> Result<()> {
         for one in listed {
+            self.unreadable_holds.extend((one.held && one.summary.is_none()).then(|| one.entry.timestamp.clone()));
             match one.entry.status {
+                SnapshotStatus::Incomplete if has_lost_info(vault, one).await? => {
+                    self.has_lost_info = true;
+                    self.unreadable.push(format!(
+                        "{}: its info is missing. No space is freed until you repair or drop it",
+                        one.entry.label
+                    ));
+                }
                 SnapshotStatus::Incomplete => self.has_leftovers = true,
                 SnapshotStatus::Complete | SnapshotStatus::Contested => _ = self.labels.insert(one.entry.label.clone()),
             }
@@ -221,6 +242,16 @@ impl Catalog {
     /// The positions of the copies of a native snapshot.
     pub(crate) fn copies_of<'a>(&'a self, source: &'a Source, head: &'a Head) -> impl Iterator<Item = usize> + 'a {
         (0..self.stored.len()).filter(|at| self.stored[*at].is_copy_of(source, head))
+    }
+
+    /// Whether a held snapshot that cannot be read may be a copy of the backup with this time.
+    pub(crate) fn may_be_held(&self, time_ms: u64) -> bool {
+        self.unreadable_holds.contains(&coffer_repo::layout::timestamp_text(time_ms))
+    }
+
+    /// A hold on one copy covers all.
+    pub(crate) fn is_held(&self, one: &Stored) -> bool {
+        self.may_be_held(one.info.backup_time_ms) || self.siblings(one).any(|copy| copy.is_held)
     }
 
     /// The copies of the same backup as `one`, itself included.

@@ -6,7 +6,7 @@
 use super::files::Writer;
 use super::plan::Pick;
 use crate::native::format::layout::{self, RESTORING};
-use crate::native::source::{Digest, Listing};
+use crate::native::source::{Digest, Listing, Reader};
 use crate::native::vault::Stored;
 use coffer_repo::{FileRecord, Repository, TabletRecord};
 use coffer_stdx::error::Context;
@@ -15,6 +15,7 @@ use coffer_store::{PutOptions, from_bytes, path};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::HashSet;
 
+const CONCURRENT_CHECKS: usize = 16;
 const MARKER: &str = "cofferctl native restore is writing this snapshot. Run it again to finish.\n";
 
 /// The files of a snapshot that are written.
@@ -59,10 +60,22 @@ impl<'a> Contents<'a> {
         records.into_iter().flat_map(|record| record.rowsets).flat_map(|rowset| rowset.files)
     }
 
-    /// Whether an earlier run has written all of it.
+    /// Whether an earlier run has written all of it, and it is still intact.
     pub(super) async fn is_written(&self, writer: &Writer) -> Result<bool> {
         let existing = Listing::read(&*writer.store, &writer.folder).await?;
-        Ok(existing.markers.is_empty() && existing.digest.to_string() == self.digest)
+        if !existing.markers.is_empty() || existing.digest.to_string() != self.digest {
+            return Ok(false);
+        }
+        let (reader, existing) = (&Reader { store: writer.store.clone(), meter: writer.meter.clone() }, &existing);
+        reader.meter.begin(format!("checking {}", self.stored.native.label), Some(self.bytes));
+        let check = |at: usize| async move {
+            reader.hashes(existing, at).await.map(|found| found.matches(existing.files[at].md5()))
+        };
+        stream::iter(0..existing.files.len())
+            .map(check)
+            .buffer_unordered(CONCURRENT_CHECKS)
+            .try_all(std::future::ready)
+            .await
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each partition comes from its newest sound snapshot. The search goes back until a backup that is known to be whole.
 
-use crate::native::format::info::printable;
+use crate::native::format::info::{UNKNOWN_DATABASE, printable};
 use crate::native::retention::{Extent, MAX_SKEW_MS};
 use crate::native::vault::{Catalog, Stored};
 use crate::repository::Verdict;
@@ -73,7 +73,7 @@ impl Plan {
                 plan.picks.first().is_some_and(|first| first.stored.info.database_id != stored.info.database_id);
             let (tables, name) = (plan.uncovered(stored, wanted.tables, &covered), name_of(stored));
             if !stored.is_sound() || is_other {
-                if !tables.is_empty() || stored.info.tables.is_empty() {
+                if is_other || !tables.is_empty() || stored.info.tables.is_empty() {
                     plan.skip(stored, is_other);
                 }
                 continue;
@@ -99,6 +99,7 @@ impl Plan {
                 break;
             }
         }
+        plan.note_doubts(catalog, wanted, &covered);
         for problem in &catalog.unreadable {
             plan.verdict = Verdict::Damaged;
             plan.warnings.push(format!("the vault cannot read a snapshot that may be of this database: {problem}"));
@@ -107,6 +108,47 @@ impl Plan {
             return Err(Error::corrupt(format!("there is no sound snapshot to restore: {}", plan.warnings.join("; "))));
         }
         plan.with_all(wanted.tables)
+    }
+
+    /// Reports newer snapshots of an unknown database, and partitions whose snapshots of that time may have expired.
+    fn note_doubts(&mut self, catalog: &Catalog, wanted: &Wanted<'_>, covered: &HashMap<&str, Covered<'_>>) {
+        let Some(newest) = self.picks.first().map(|pick| pick.stored.info.clone()) else { return };
+        let later = catalog
+            .stored
+            .iter()
+            .filter(|one| one.info.cluster_id == newest.cluster_id && one.info.backup_time_ms > newest.backup_time_ms);
+        for one in
+            later.clone().filter(|one| wanted.as_of_ms.is_none_or(|until_ms| one.info.backup_time_ms <= until_ms))
+        {
+            if catalog.siblings(one).all(|copy| copy.info.database == UNKNOWN_DATABASE) {
+                self.skip(one, false);
+            }
+        }
+        // Both products number their objects in the order of creation.
+        let highest_id =
+            self.picks.iter().flat_map(|pick| &pick.tables).flat_map(|table| &table.partitions).map(|one| one.id).max();
+        let (mut absent, is_whole) =
+            (BTreeSet::new(), self.picks.iter().any(|pick| pick.stored.extent == Extent::WholeDatabase));
+        for table in later
+            .filter(|one| !is_whole && one.info.database_id == newest.database_id)
+            .flat_map(|one| selected(one, wanted.tables))
+        {
+            let known = covered.get(&*table.name);
+            for partition in table
+                .partitions
+                .iter()
+                .filter(|one| known.is_none_or(|known| !known.is_whole && !known.partitions.contains(&*one.name)))
+            {
+                absent.insert((partition.id, &table.name, &partition.name));
+            }
+        }
+        if let Some((id, table, partition)) = absent.first() {
+            self.verdict = self.verdict.max(if Some(*id) < highest_id { Verdict::Failed } else { Verdict::Done });
+            self.warnings.push(format!(
+                "the result may be incomplete: {} partitions, such as {table}.{partition}, are only in later snapshots",
+                absent.len()
+            ));
+        }
     }
 
     /// What `stored` has beyond the later snapshots.
