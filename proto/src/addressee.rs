@@ -14,7 +14,7 @@ pub struct Header(&'static str);
 pub const INTENDED: Header = Header("coffer-intended-backend-bin");
 /// In a refusal: the backend that was reached instead.
 pub const REACHED: Header = Header("coffer-reached-backend-bin");
-/// In the leader's request: a backend that has left the catalog, and so may become the intended one.
+/// In the leader's request: a backend that has left the catalog or its address, and so may become the intended one.
 pub const DROPPED: Header = Header("coffer-dropped-backend-bin");
 
 impl Header {

@@ -214,3 +214,25 @@ async fn a_backend_takes_the_place_of_another_only_after_its_own_address_was_dro
     cluster.sql().run(&format!("ALTER SYSTEM DROPP BACKEND '{}'", first.grpc)).await?;
     until_equal(&cluster, "d.two", 1).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backend_that_has_moved_comes_alive_before_its_old_address_is_dropped() -> Outcome {
+    let cluster = Cluster::builder().backends(2).brokers(0).start().await?;
+    let (old, new, mut sql) = (cluster.node("be-1"), cluster.node("be-2"), cluster.sql());
+    sql.run(&format!("ALTER SYSTEM DROPP BACKEND '{}'", new.grpc)).await?;
+    create_and_load(&cluster, &[("one", 1)]).await?;
+    old.kill();
+    new.kill();
+    std::fs::remove_dir_all(&new.data)?;
+    std::fs::rename(&old.data, &new.data)?;
+    new.start()?;
+    sql.run(&format!("ALTER SYSTEM ADD BACKEND '{}'", new.grpc)).await?;
+    eventually("the new address", TIMEOUT, || async {
+        let rows = cluster.sql().query("SHOW BACKENDS").await?;
+        ensure!(rows.iter().map(|row| row.get("Alive")).eq(["false", "true"]), "{rows:?}");
+        Ok(())
+    })
+    .await?;
+    sql.run(&format!("ALTER SYSTEM DROPP BACKEND '{}'", old.grpc)).await?;
+    until_equal(&cluster, "d.one", 1).await
+}

@@ -8,6 +8,7 @@
 
 use super::hub::{Event, Hub};
 use super::recovery::Admission;
+use super::registry::Presence;
 use coffer_fe_meta::catalog::cluster::{Access, Backend};
 use coffer_fe_raft::{Leadership, Meta};
 use coffer_proto::ids::{BackendId, TransactionId};
@@ -28,6 +29,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than a redial, so that a backend which restarts under two names keeps its first one.
+const MOVED_AFTER: Duration = Duration::from_secs(8);
 const DOWN_MESSAGES: usize = 64;
 const REDIAL: Policy = Policy { attempts: u32::MAX, first_ms: 100, max_ms: 2_000 };
 
@@ -160,8 +163,8 @@ impl Links {
 struct Link {
     id: BackendId,
     address: String,
-    /// The identity of the backend that refused the last attempt.
-    reached: Option<String>,
+    /// The identity of the backend that refused the last attempt, and since when it has done so.
+    reached: Option<(String, Instant)>,
     hub: Arc<Hub>,
     meta: Meta,
     admission: Arc<Admission>,
@@ -228,14 +231,15 @@ impl Link {
         let silent =
             || Error::unavailable(format!("{peer}: no answer to Hello within {} s", REGISTER_TIMEOUT.as_secs()));
         let mut request = addressee::request_for(&self.address, ReceiverStream::new(receiver));
-        let is_listed =
-            |address: &str| self.meta.view(|state| state.backends.values().any(|one| one.address() == address));
-        if let Some(dropped) = self.reached.take().filter(|address| !is_listed(address)) {
-            addressee::DROPPED.set(request.metadata_mut(), &dropped);
+        let reached = self.reached.take();
+        if let Some((old, _)) = reached.as_ref().filter(|(old, since)| self.may_replace(old, since.elapsed())) {
+            addressee::DROPPED.set(request.metadata_mut(), old);
         }
         let opening = async {
             let response = client.control(request).await;
-            self.reached = response.as_ref().err().and_then(|refusal| addressee::REACHED.get(refusal.metadata()));
+            let refuser = response.as_ref().err().and_then(|refusal| addressee::REACHED.get(refusal.metadata()));
+            self.reached = refuser
+                .map(|now| reached.filter(|(before, _)| *before == now).unwrap_or_else(|| (now, Instant::now())));
             let mut up = response.map_err(|error| status::from_status(&error, &peer))?.into_inner();
             let first = next(&mut up, &peer).await?;
             Ok::<_, Error>((up, first))
@@ -252,6 +256,20 @@ impl Link {
             ended = self.pump(down, up, term) => ended,
             never = hub.links.follow(&address, || Ok(channel.clone())) => Ok(never),
         }
+    }
+
+    /// Whether the backend that answers here as `old` may become this one: `old` was dropped, or its machine has moved to this
+    /// address, which was added later and has no replicas.
+    fn may_replace(&self, old: &str, answered_for: Duration) -> bool {
+        let listed = self.meta.view(|state| state.backends.values().find(|one| one.address() == old).map(|one| one.id));
+        let Some(old) = listed else { return true };
+        let is_gone = matches!(self.hub.registry.presence(old), Presence::Down { since } if since.min(answered_for) >= MOVED_AFTER);
+        is_gone
+            && old < self.id
+            && self.meta.view(|state| {
+                let tables = state.databases.values().flat_map(|database| database.tables.values());
+                !tables.flat_map(|table| table.tablets()).any(|(_, tablet)| tablet.replicas.contains(&self.id))
+            })
     }
 
     fn on_registered(&self, said: &v1::Registered) {
