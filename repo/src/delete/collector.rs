@@ -100,7 +100,7 @@ impl Scan {
 
     /// Snapshots with a `__meta_` object but no `__info_` or `__drop_` object. A copy tool may not have copied
     /// `__info_` yet, so their manifest parts protect packs until the folder itself is removed.
-    fn without_info(&self) -> Vec<&SnapshotId> {
+    pub(super) fn without_info(&self) -> Vec<&SnapshotId> {
         let lacks_info = |objects: &Objects| {
             let has = |kind| objects.keys().any(|object| object.kind == kind);
             has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)

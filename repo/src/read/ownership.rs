@@ -20,6 +20,8 @@ pub(crate) struct Evidence {
     pub(crate) tablets: BTreeSet<u64>,
     /// Packs that a manifest part references.
     pub(crate) packs: BTreeSet<PackId>,
+    /// Whether it is the `__meta_` object of a snapshot in a vault.
+    pub(crate) is_native: bool,
 }
 
 /// A snapshot object with the ownership evidence read from it.

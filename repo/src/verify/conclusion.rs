@@ -9,6 +9,7 @@ use super::report::{MAX_FINDINGS, NOT_STORED, Report};
 use super::request::{Selection, Verified};
 use crate::format::health::PackDamage;
 use crate::format::layout::{PackId, SnapshotId};
+use crate::format::pack::HEADER_BYTES;
 use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, UNLOCKED};
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
@@ -188,9 +189,14 @@ impl Repository {
             }
             first = window.last.checked_add(1);
             let packs: Vec<PackContents> = window.into_packs().map(|pack| pack.contents).collect();
-            let known = if is_complete { BTreeMap::new() } else { self.health().await?.packs };
-            let unchecked = |pack: &PackContents| known.get(&pack.id)?.outside(&pack.blobs);
-            damage.extend(packs.iter().map(|pack| (pack.id, unchecked(pack))));
+            if is_complete {
+                damage.extend(packs.iter().map(|pack| (pack.id, None)));
+            } else {
+                let mut known = self.health().await?.packs;
+                for pack in &packs {
+                    damage.insert(pack.id, self.unchecked_damage(pack, known.remove(&pack.id)).await?);
+                }
+            }
             for mut found in examiner.examine(packs).await? {
                 found.lost.extend(damage.remove(&found.pack).flatten().into_iter().flat_map(|kept| kept.lost));
                 found.lost.sort_unstable();
@@ -198,6 +204,21 @@ impl Repository {
             }
         }
         Ok(damage)
+    }
+
+    /// The damage that only an unreadable manifest could refute. A repair fills such gaps of a missing or short pack with zeros.
+    async fn unchecked_damage(&self, pack: &PackContents, mut known: Option<PackDamage>) -> Result<Option<PackDamage>> {
+        let stat = unless_transient(self.store.stat(&self.layout.pack(&pack.id)).await)?;
+        let end = stat.map_or(0, |found| found.bytes).max(HEADER_BYTES);
+        if end < pack.end() {
+            let problem =
+                "it may lack files that only an unreadable snapshot names; repair or drop that snapshot".to_owned();
+            let mut lost = known.map(|known| known.lost).unwrap_or_default();
+            lost = lost.into_iter().filter(|range| range.0 < end).map(|range| (range.0, range.1.min(end))).collect();
+            lost.push((end, u64::MAX));
+            known = Some(PackDamage { pack: pack.id, problem, lost });
+        }
+        Ok(known.and_then(|known| known.outside(&pack.blobs)))
     }
 }
 

@@ -172,7 +172,12 @@ impl Repository {
             segments,
             archive,
             kept,
-            losses: losses.into_iter().map(|(_, problem)| problem).chain(expired.problems).collect(),
+            losses: losses
+                .into_iter()
+                .map(|(_, problem)| problem)
+                .chain(expired.problems)
+                .chain(jobs.problems())
+                .collect(),
         })
     }
 
@@ -215,9 +220,15 @@ impl Repository {
         let (named, mut found, mut unknown): (BTreeMap<_, _>, _, _) = (named.collect(), Vec::new(), Vec::new());
         for (snapshot, object, stat) in others {
             match named.get(&(&snapshot, object.name())).map(|jobs| BTreeSet::clone(jobs)) {
-                Some(jobs) => {
-                    found.push(Orphan { snapshot, object, stat, jobs, shared: BTreeSet::new(), names: BTreeSet::new() })
-                }
+                Some(jobs) => found.push(Orphan {
+                    snapshot,
+                    object,
+                    stat,
+                    jobs,
+                    shared: BTreeSet::new(),
+                    names: BTreeSet::new(),
+                    is_native: false,
+                }),
                 None => unknown.push((snapshot, object, stat)),
             }
         }
@@ -237,6 +248,14 @@ impl Repository {
         let evidence = if found.damaged { Default::default() } else { found.evidence };
         let used = evidence.packs.iter().map(PackId::prefix).chain(evidence.shared);
         let shared = used.filter(|job| !evidence.jobs.contains(job)).collect();
-        Ok(Some(Orphan { snapshot, object: found.object, stat, jobs: evidence.jobs, shared, names: evidence.names }))
+        Ok(Some(Orphan {
+            snapshot,
+            object: found.object,
+            stat,
+            jobs: evidence.jobs,
+            shared,
+            names: evidence.names,
+            is_native: evidence.is_native,
+        }))
     }
 }

@@ -37,6 +37,7 @@ pub(super) enum Reason {
         holder: String,
     },
     Held,
+    LostInfo,
     /// Protected by S3 Object Lock, with a description of the lock.
     Locked(String),
 }
@@ -50,6 +51,7 @@ impl fmt::Display for Reason {
             }
             Reason::Leased { holder } => write!(f, "leased by {holder}"),
             Reason::Held => f.write_str("the snapshot is on hold"),
+            Reason::LostInfo => f.write_str("the snapshot has lost its info"),
             Reason::Locked(lock) => f.write_str(lock),
         }
     }
