@@ -37,6 +37,20 @@ class Evidence(Case):
             self.assertIn("_7.vi", self.vault(*options, code=1, output="text"))
             self.assertEqual([self.in_source(), self.in_vault()], [["snap_1", "snap_2"]] * 2)
 
+    def test_a_lost_index_is_reported_although_nothing_expires(self):
+        for is_stored_first in (False, True):
+            self.begin("starrocks-3.5")
+            first, *_ = self.series(3)
+            put(segment(first).with_name(f"{segment(first).name[:50]}_7.vi.{md5(b'foreign')}"))
+            if is_stored_first:
+                self.vault("--snapshot", "snap_3")
+            self.assertEqual(by(self.vault(code=1)["snapshots"], "status")["snap_2"], "unknown")
+            target = self.folder()
+            self.ctl("native restore", self.safe, "--database", "shop", "--to", target, code=1)
+            self.assertEqual([path.name for path in target.glob("*/__ss_*")], [first.path.name])
+            self.restore("snap_3", self.folder(), code=1)
+            self.assertTrue(self.ctl("native drop", self.source, "--snapshot", "snap_1", "--dry-run")["warnings"])
+
     def test_a_rotten_manifest_of_an_unchanged_tablet(self):
         self.begin("starrocks-manifest")
         first = self.backup("first")
@@ -118,7 +132,10 @@ class Identity(Case):
         self.vault(*BOTH)
         self.assertEqual(len(self.manage("hold", "snap_1", "--release")["copies"]), 2)
         self.assertEqual(self.manage("drop", "snap_1")["copies"], ["snap_1"])
+        self.manage("drop", "snap_1", code=2)
         self.assert_restores(saved)
+        self.manage("drop", self.in_vault()[0])
+        self.assertEqual(self.in_vault(), ["snap_2"])
 
     def test_a_hold_outlives_a_rotten_info(self):
         saved = self.saved(self.series(2)[0])
@@ -127,6 +144,10 @@ class Identity(Case):
         flip(next(self.safe.glob("*/__ss_snap_1/__info_*")))
         self.vault(*BOTH, code=4)
         self.assert_restores(saved)
+        again = next(self.safe.glob("*/__ss_snap_1-*")).name.removeprefix("__ss_")
+        self.assertEqual(len(self.manage("hold", "snap_1", "--release")["copies"]), 2)
+        self.manage("drop", "snap_1")
+        self.assertEqual(self.in_vault(), [again, "snap_2"])
 
     def test_a_snapshot_that_has_lost_its_info_is_reported_and_kept(self):
         first, _ = self.series(2)
@@ -135,6 +156,9 @@ class Identity(Case):
         folder = remove(next(self.safe.glob("*/__ss_snap_1/__info_*"))).parent
         backdate(self.safe)
         self.vault(code=4)
+        packs = self.packs()
+        self.ctl("repository prune", self.safe, code=4)
+        self.assertEqual(self.packs(), packs)
         self.assertTrue(any(folder.glob("__manifest_*")))
 
     def test_each_source_has_its_own_copy(self):
@@ -182,6 +206,18 @@ class Rot(Case):
         self.ctl("native repair", self.safe, "--from", copy)
         for snapshot in snapshots:
             self.assert_restores(snapshot.path)
+
+    def test_a_pack_that_was_rebuilt_without_one_of_its_manifests_stays_suspect(self):
+        first = self.backup("first")
+        self.cluster.compact("orders", "p2")
+        self.backup("second", 1)
+        self.vault()
+        remove(max(self.packs(), key=lambda pack: pack.stat().st_size))
+        manifest = flip(next(self.safe.glob("*/__ss_first/__manifest_*.0.*")))
+        self.ctl("native repair", self.safe, "--from", self.source, code=4)
+        flip(manifest)
+        self.ctl("native repair", self.safe, "--from", self.source, "--mode", "quick")
+        self.assert_restores(first.path)
 
 
 class Drop(Case):

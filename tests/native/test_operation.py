@@ -5,6 +5,7 @@ import shutil
 from datetime import UTC, datetime
 from pathlib import Path
 
+from generate import shop
 from harness import Case, day, make_unknown, put, remove, segment
 
 
@@ -69,6 +70,15 @@ class Monitoring(Case):
         remove(damaged.path)
         self.repository.backup(self.cluster, "new", datetime.now(UTC))
         self.assertEqual(self.vault(*options, output="text"), "")
+
+    def test_a_fresh_database_does_not_hide_a_stale_one_of_its_name(self):
+        metrics = self.root / "shop.prom"
+        self.backup("stale")
+        self.repository.backup(shop("doris-3", seed=1), "fresh", datetime.now(UTC))
+        text = self.vault("--max-age", "1d", "--metrics-file", str(metrics), code=1, output="text")
+        self.assertIn(f"shop:{self.cluster.id}", text)
+        self.assertIn(f'database="shop"}} {day(0).timestamp():.0f}\n', metrics.read_text())
+        self.vault("--max-age", "1d", "--ignore-database", f"shop:{self.cluster.id}")
 
     def test_a_verification_that_cannot_be_recorded_fails(self):
         self.backup("one")

@@ -150,7 +150,7 @@ pub(crate) struct RunArgs {
     /// Exit with 1 if a database's newest sound backup in the vault is older.
     #[arg(long, value_name = "AGE", value_parser = age_ms)]
     pub(crate) max_age: Option<u64>,
-    /// Leave this database out of --max-age and the metrics, as after it was dropped. May be repeated.
+    /// Leave this database out of --max-age and the metrics, as after it was dropped. NAME:ID chooses among databases of one name. May be repeated.
     #[arg(long, value_name = "DB")]
     pub(crate) ignore_database: Vec<String>,
     /// Write the result to this file, in Prometheus' text format.

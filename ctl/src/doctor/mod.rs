@@ -28,8 +28,12 @@ use std::process::ExitCode;
 
 /// Maximum number of tables whose replicas are inspected; each takes three statements.
 const MAX_TABLES: usize = 500;
-/// The error numbers for a syntax error, an unsupported statement, and an unknown database or table.
-const UNKNOWN_STATEMENT_OR_OBJECT: [u16; 5] = [1064, 1235, 1049, 1051, 1146];
+/// The error numbers for an unknown database or table.
+const UNKNOWN_OBJECT: [u16; 3] = [1049, 1051, 1146];
+/// The error numbers for a syntax error and an unsupported statement.
+const UNKNOWN_STATEMENT: [u16; 2] = [1064, 1235];
+/// The only optional statement that an old frontend cannot parse.
+const SHOW_NOTIFICATIONS: &str = "SHOW NOTIFICATIONS";
 
 pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     let mut findings = local::check_machine(&args.config_dir);
@@ -91,7 +95,7 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
     findings.append(&mut skipped);
     findings.extend(check_backups(&mut session).await);
-    let notifications = optional(&mut session, "SHOW NOTIFICATIONS", &mut findings).await;
+    let notifications = optional(&mut session, SHOW_NOTIFICATIONS, &mut findings).await;
     findings.extend(notifications.iter().filter_map(backups::notification));
     let grants = optional(&mut session, "SHOW ALL GRANTS", &mut findings).await;
     let config = optional(&mut session, "ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"", &mut findings).await;
@@ -125,7 +129,9 @@ async fn optional(session: &mut Session, statement: &str, skipped: &mut Vec<Find
 
 /// `None` if there is nothing to check, because the frontend is too old for the statement, or the object has been dropped.
 fn not_checked(subject: &str, error: &Error) -> Option<Finding> {
-    let is_absent = UNKNOWN_STATEMENT_OR_OBJECT.contains(&error.number()) || error.message().contains("Proc path '");
+    let is_absent = UNKNOWN_OBJECT.contains(&error.number())
+        || subject == SHOW_NOTIFICATIONS && UNKNOWN_STATEMENT.contains(&error.number())
+        || error.message().contains("Proc path '");
     let advice = "run doctor again, as a user with ADMIN_PRIV";
     (!is_absent).then(|| Finding::warning("nodes", subject, format!("not checked: {}", error.message()), advice))
 }
@@ -147,26 +153,29 @@ async fn gather(session: &mut Session, skipped: &mut Vec<Finding>) -> Result<Clu
     shown.links = optional(session, "SHOW PROC \"/links\"", skipped).await;
     let health = optional(session, "SHOW PROC \"/cluster_health/tablet_health\"", skipped).await;
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();
+    let mut failed = Vec::new();
     let system = ["information_schema", "mysql"];
     for database in session.query("SHOW DATABASES").await? {
         let database = database.get("Database").to_owned();
         if system.contains(&database.as_str()) {
             continue;
         }
-        for table in optional(session, &format!("SHOW TABLES FROM `{database}`"), skipped).await {
+        let tables = optional(session, &format!("SHOW FULL TABLES FROM `{database}`"), skipped).await;
+        for table in tables.iter().filter(|table| table.get("Table_type") != "VIEW") {
             let table = table.cells().first().and_then(|(_, name)| name.clone()).unwrap_or_default();
-            if shown.tables.len() >= MAX_TABLES {
+            if shown.tables.len() + failed.len() >= MAX_TABLES {
                 shown.tables_left_out += 1;
                 continue;
             }
             match inspect_table(session, &database, &table).await {
                 Ok(seen) => shown.tables.push(seen),
                 Err(error) if error.kind().is_transient() => return Err(error),
-                // A view has no partitions, and the account may see a table that it may not inspect.
-                Err(_) => {}
+                Err(error) if UNKNOWN_OBJECT.contains(&error.number()) => {}
+                Err(error) => failed.push(error),
             }
         }
     }
+    skipped.extend(failed.first().and_then(|error| not_checked(&format!("{} table(s)", failed.len()), error)));
     Ok(shown)
 }
 
@@ -240,6 +249,7 @@ mod tests {
         let is_reported = |error: Error| not_checked("links", &error).is_some();
         assert!(is_reported(Error::timeout("no answer")) && is_reported(Error::denied("Access denied").numbered(1227)));
         assert!(!is_reported(Error::invalid("Proc path '/links' doesn't exist")));
-        assert!(!is_reported(Error::invalid("syntax error").numbered(1064)));
+        let syntax = Error::invalid("syntax error").numbered(1064);
+        assert!(not_checked(SHOW_NOTIFICATIONS, &syntax).is_none() && is_reported(syntax));
     }
 }

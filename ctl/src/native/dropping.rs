@@ -6,6 +6,7 @@ use super::format::layout::DELETING;
 use super::removal::{marker_path, remove};
 use super::retention::{self, Candidate, Decision, Extent, Policy};
 use super::source::{Head, Listing, Source};
+use super::vault::{Files, Rowsets};
 use crate::cli::NativeDropArgs;
 use crate::repository::{Outcome, Verdict, size};
 use crate::screen;
@@ -104,8 +105,17 @@ async fn describe(source: &Source, head: &Head) -> Result<(String, Vec<String>)>
             Decision::Replace(replaced) => replaced.by.into_iter().find(|at| !is_checked[*at]),
         };
         let Some(at) = unchecked else { break Vec::new() };
-        let checked = source.check(later[at - 1].0, true).await;
-        (is_checked[at], series[at].is_sound) = (true, checked.is_ok_and(|one| one.findings.status() == Status::Ok));
+        let mut is_sound = false;
+        if let Ok(checked) = source.check(later[at - 1].0, true).await
+            && checked.findings.status() == Status::Ok
+        {
+            is_sound = Rowsets::read(Files::Listed(&checked.listing))
+                .await?
+                .lost_since(Files::Source(source, head))
+                .await?
+                .is_none();
+        }
+        (is_checked[at], series[at].is_sound) = (true, is_sound);
     };
     let (time, tables) =
         (head.timestamp().unwrap_or_default(), Vec::from_iter(backup.tables.iter().map(|table| &*table.name)));

@@ -81,23 +81,19 @@ async fn restore(args: &WriteBackArgs) -> Result<Outcome> {
     let (vault, meter) = (repository::open(&args.at).await?, Meter::new());
     let (mut catalog, source) = (Catalog::read(&vault).await?, args.source.as_deref());
     open::declarations(&args.declared).apply(&mut catalog);
-    let plan = match &args.snapshot {
-        Some(label) => {
-            let choice = Choice { label, timestamp: args.timestamp.as_deref(), source };
-            Plan::of_snapshot(write_back::choose(&vault, &catalog, choice).await?, &args.tables)?
-        }
-        None => {
-            let database = args.database.as_deref().unwrap_or_default();
-            Plan::of_database(
-                &catalog,
-                &Wanted {
-                    database,
-                    source,
-                    as_of_ms: args.as_of,
-                    now_ms: coffer_stdx::time::now_ms(),
-                    tables: &args.tables,
-                },
-            )?
+    let database = args.database.as_deref().unwrap_or_default();
+    let wanted =
+        Wanted { database, source, as_of_ms: args.as_of, now_ms: coffer_stdx::time::now_ms(), tables: &args.tables };
+    let plan = loop {
+        let plan = match &args.snapshot {
+            Some(label) => {
+                let choice = Choice { label, timestamp: args.timestamp.as_deref(), source };
+                Plan::of_snapshot(write_back::choose(&vault, &catalog, choice).await?, &args.tables)?
+            }
+            None => Plan::of_database(&catalog, &wanted)?,
+        };
+        if !write_back::mark_incomplete(&vault, &mut catalog, &plan).await? {
+            break plan;
         }
     };
     let target = Target {

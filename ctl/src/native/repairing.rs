@@ -20,7 +20,7 @@ pub(super) async fn run(args: &NativeRepairArgs) -> Result<Outcome> {
         let repair = || Repair::new(&vault, &catalog, Donor::Vault(&other, &theirs), &meter);
         let mut report = repair().run(positions).await?;
         if copy_metadata(&other, &theirs, &vault, &mut report).await? {
-            // A pack that was rebuilt while a manifest was unreadable lacks the files that only this manifest names.
+            // The files that only an unreadable manifest named have not been read yet.
             let Report { damaged_objects, findings, damaged_snapshots, warnings, .. } =
                 repair().run(0..=u64::MAX).await?;
             report = Report {

@@ -132,3 +132,11 @@ pub(super) async fn family(vault: &Repository, label: &str) -> Result<Vec<Listed
     listed.retain(|one| one.entry.status != SnapshotStatus::Incomplete);
     Ok(listed)
 }
+
+/// The snapshots with an unreadable info that may be further copies of `copy`. They are known only by their label and time.
+pub(super) async fn unreadable_copies(vault: &Repository, copy: &Listed) -> Result<Vec<Listed>> {
+    let Some(native) = Native::of(copy) else { return Ok(Vec::new()) };
+    let mut family = family(vault, &native.label).await?;
+    family.retain(|one| one.damage.is_some() && one.entry.timestamp == copy.entry.timestamp);
+    Ok(family)
+}

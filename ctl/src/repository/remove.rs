@@ -9,7 +9,7 @@ use coffer_repo::log::Note;
 use coffer_repo::{
     DropPlan, Dropper, Listed, PruneItem, Remover, Repository, SnapshotId, SnapshotStatus, SnapshotSummary,
 };
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::BoxFuture;
 use indicatif::ProgressFinish;
 use serde_json::json;
@@ -92,7 +92,11 @@ fn ids_of(listed: &[Listed]) -> Result<Vec<SnapshotId>> {
 }
 
 pub(super) async fn hold(repository: &Repository, args: &HoldArgs) -> Result<Outcome> {
-    let (ids, log) = (ids_of(&snapshot::only(repository, &args.of).await?)?, locking(repository).await);
+    let mut copies = snapshot::only(repository, &args.of).await?;
+    if args.release {
+        copies.extend(backups::unreadable_copies(repository, &copies[0]).await?);
+    }
+    let (ids, log) = (ids_of(&copies)?, locking(repository).await);
     let (mut done, mut warnings) = (Vec::new(), Vec::new());
     for id in &ids {
         let mut note = Note::new(if args.release { "RELEASE" } else { "HOLD" }, id.label(), "By cofferctl".to_owned());
@@ -143,20 +147,23 @@ async fn native_targets(
     mut copies: Vec<Listed>,
     label: &str,
 ) -> Result<(Vec<SnapshotId>, Vec<String>)> {
-    if copies.iter().any(|one| one.held) {
+    let unreadable = backups::unreadable_copies(vault, &copies[0]).await?;
+    if copies.iter().chain(&unreadable).any(|one| one.held) {
         return Err(Error::conflict(format!(
             "cannot drop snapshot '{label}': it is on hold. Release it first with `cofferctl repository hold --release`"
         )));
     }
     let is_good =
         |one: &Listed| one.health.damage().is_none() && Native::of(one).is_some_and(|native| native.problem.is_none());
-    // A copy whose info is unreadable is known only by its time.
-    let mut named = backups::family(vault, label).await?;
-    named.retain(|one| one.entry.label == label);
-    named.retain(|one| {
-        one.entry.timestamp == copies[0].entry.timestamp
-            && (one.damage.is_some() || copies.iter().any(|copy| copy.entry == one.entry))
-    });
+    let named = Vec::from_iter(copies.iter().chain(&unreadable).filter(|one| one.entry.label == label).cloned());
+    let (markers, spared) =
+        (vault.vault_markers().await?, |one: &Listed| format!("spared.{}.{}", one.entry.label, one.entry.timestamp));
+    if let Some(copy) = copies.iter().find(|one| named.is_empty() && markers.contains(&spared(one))) {
+        return Err(Error::invalid(format!(
+            "cannot drop snapshot '{label}': its damaged copy is already gone. To drop the intact copy too, use --snapshot {}",
+            copy.entry.label
+        )));
+    }
     let is_single = |one: &Listed| {
         Native::of(one).is_none_or(|native| native.label != label) || !is_good(one) && copies.iter().any(is_good)
     };
@@ -164,10 +171,17 @@ async fn native_targets(
         return Ok((ids_of(&copies)?, Vec::new()));
     }
     copies.retain(|one| one.entry.label != label);
-    Ok((
-        ids_of(&named)?,
-        copies.iter().map(|one| format!("the backup's other copy, {}, stays", one.entry.label)).collect(),
-    ))
+    let mut warnings = Vec::new();
+    for copy in &copies {
+        let is_suffixed = Native::of(copy).is_some_and(|native| native.label == label);
+        let marked = if is_suffixed { vault.set_vault_marker(&spared(copy), true).await } else { Ok(()) };
+        let caution = match marked {
+            Err(error) if error.kind() == ErrorKind::NoSpace => "; repeating this command would drop it too",
+            marked => marked.map(|()| "")?,
+        };
+        warnings.push(format!("the backup's other copy, {}, stays{caution}", copy.entry.label));
+    }
+    Ok((ids_of(&named)?, warnings))
 }
 
 pub(super) async fn prune(repository: &Repository, args: &PruneArgs) -> Result<Outcome> {

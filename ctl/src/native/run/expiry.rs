@@ -103,9 +103,6 @@ impl Run<'_> {
 
     /// A prune reads every manifest, so it runs only if there may be something to free.
     pub(super) async fn prune(&mut self) -> Result<()> {
-        if self.catalog.has_lost_info {
-            return Ok(());
-        }
         if self.catalog.has_leftovers || !self.ended_leases.is_empty() || self.vault.has_expired_lease().await? {
             self.source.reader.meter.begin("pruning".to_owned(), None);
             let pruned = self.vault.prune(&self.remover(), false).await?;

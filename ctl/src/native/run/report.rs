@@ -116,7 +116,7 @@ pub(crate) struct Report {
     pub(super) stored_bytes: u64,
     pub(super) freed_bytes: u64,
     pub(super) read_back_bytes: u64,
-    /// By database, the time of the newest sound backup in the vault.
+    /// By database, the time of the newest sound backup in the vault. Of two databases with one name, the staler counts.
     pub(crate) newest_backup_ms: BTreeMap<String, Option<u64>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) backups: Vec<Taken>,

@@ -2,7 +2,7 @@
 
 use super::state::Run;
 use crate::native::format::info::printable;
-use crate::native::vault::{Files, Rowsets};
+use crate::native::vault::{Files, Rowsets, may_be_superseded};
 use coffer_stdx::Result;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -46,8 +46,7 @@ impl Run<'_> {
             let Some(path) = rowsets.lost_since(files).await? else { continue };
             let label = &self.catalog.stored[newer].native.label;
             let reason = printable(&format!("snapshot {label} lacks '{path}', but has the rest of that rowset"));
-            // StarRocks deletes a column file that a later update has superseded.
-            if !path.contains(".cols.") {
+            if !may_be_superseded(&path) {
                 self.report.fail(format!(
                     "{reason}, so it may not restore. Take a new backup. If an index was dropped, drop the snapshots that stay for it"
                 ));

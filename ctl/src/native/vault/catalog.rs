@@ -189,8 +189,6 @@ pub(crate) struct Catalog {
     pub(crate) has_leftovers: bool,
     /// Each entry that cannot be read, and why.
     pub(crate) unreadable: Vec<String>,
-    /// Whether a snapshot has lost its info. A prune would take its data for that of an interrupted run.
-    pub(crate) has_lost_info: bool,
     /// The timestamps of the held snapshots whose info is unreadable or lost.
     unreadable_holds: BTreeSet<String>,
 }
@@ -214,9 +212,8 @@ impl Catalog {
             self.unreadable_holds.extend((one.held && one.summary.is_none()).then(|| one.entry.timestamp.clone()));
             match one.entry.status {
                 SnapshotStatus::Incomplete if has_lost_info(vault, one).await? => {
-                    self.has_lost_info = true;
                     self.unreadable.push(format!(
-                        "{}: its info is missing. No space is freed until you repair or drop it",
+                        "{}: its info is missing. Repair it from a second vault, or drop it",
                         one.entry.label
                     ));
                 }

@@ -19,5 +19,5 @@ pub(super) use declarations::Declarations;
 pub(super) use lease::{Held, name_of_writer};
 pub(super) use read_back::{Packs, ReadBack, common_blobs, holds};
 pub(super) use repair::{Donor, Repair};
-pub(super) use rowsets::{Files, Rowsets};
+pub(super) use rowsets::{Files, Rowsets, may_be_superseded};
 pub(super) use storing::{Done, Job};

@@ -6,6 +6,9 @@ use super::catalog::{Catalog, Description, Stored};
 use super::lease::Held;
 use super::packing::Packer;
 use super::reuse::{self, Place, Reuse};
+use super::rowsets::Files;
+use crate::native::finding::Fault;
+use crate::native::format::layout::split_folder;
 use crate::native::retention::Extent;
 use crate::native::source::{Footers, Listing, Segments, Snapshot, Source};
 use coffer_repo::layout::timestamp_text;
@@ -46,7 +49,7 @@ const REFUSED: Done = Done { stored: None, new_files: Vec::new() };
 impl Job<'_> {
     /// What [`Job::run`] would do, after a quick check. Writes nothing.
     pub(crate) async fn estimate(mut self, catalog: &Catalog) -> Result<Done> {
-        let reuse = self.check(&reuse::bases(catalog, self.snapshot)).await?;
+        let reuse = self.check(catalog, &reuse::bases(catalog, self.snapshot)).await?;
         if self.snapshot.findings.has_lost_data() {
             return Ok(REFUSED);
         }
@@ -61,7 +64,7 @@ impl Job<'_> {
         for base in wanted {
             bases.extend(self.vault.claim_base(&base.id).await?.then_some(base));
         }
-        let mut reuse = self.check(&bases).await?;
+        let mut reuse = self.check(catalog, &bases).await?;
         if self.snapshot.findings.has_lost_data() {
             lease.release().await;
             return Ok(REFUSED);
@@ -82,12 +85,19 @@ impl Job<'_> {
     }
 
     /// Finds the reusable files, and checks the headers of the tablets that have changed.
-    async fn check(&mut self, bases: &[&Stored]) -> Result<Reuse> {
+    async fn check(&mut self, catalog: &Catalog, bases: &[&Stored]) -> Result<Reuse> {
         let listing = Arc::clone(&self.snapshot.listing);
+        let lost = catalog
+            .lost_file(self.vault, &self.describe(Vec::new(), Footers::All)?.info, Files::Listed(&listing))
+            .await?;
         let mut reuse = Reuse::find(self.vault, self.snapshot, bases, self.repacks, self.source.is_encrypted).await?;
         let proven = std::mem::take(&mut reuse.proven);
         let is_proven = |folder: &_| !proven.is_empty() && proven.contains(&listing.digest_of(folder));
         self.snapshot.check_headers(&self.source.reader, is_proven).await?;
+        if let Some((path, problem)) = lost.filter(|_| self.snapshot.findings.worst().is_none()) {
+            let (folder, name) = split_folder(&path);
+            self.snapshot.report(Fault::Unknown, folder, name, &problem);
+        }
         Ok(reuse)
     }
 

@@ -9,11 +9,12 @@ mod statements;
 
 pub(super) use plan::{Plan, Wanted};
 
+use super::finding::Status;
 use super::format::info::{self, MAX_INFO_BYTES, Product, printable};
 use super::format::layout::{self, DORIS_ROOT, LABEL_PREFIX, REPO_INFO, RESTORING, STARROCKS_ROOT};
 use super::meter::Meter;
 use super::source::roots_at;
-use super::vault::{Catalog, Held, Packs, ReadBack, Stored};
+use super::vault::{Catalog, Files, Held, Packs, ReadBack, Stored};
 use crate::repository::backups::{self, Choice};
 use crate::repository::{Outcome, size};
 use coffer_repo::{Checksum, Repository};
@@ -99,6 +100,20 @@ struct WriteBack<'a> {
     warnings: Vec<String>,
     statements: Vec<String>,
     snapshots: Vec<Value>,
+}
+
+/// Marks a snapshot of the plan as unsound if it has lost a file since an earlier one, and returns whether there was one.
+/// Storing makes the same comparison, but the earlier snapshot may have reached the vault later.
+pub(super) async fn mark_incomplete(vault: &Repository, catalog: &mut Catalog, plan: &Plan) -> Result<bool> {
+    for picked in plan.picks.iter().map(|pick| &pick.stored).filter(|one| one.is_sound()) {
+        if let Some((path, problem)) = catalog.lost_file(vault, &picked.info, Files::Vault(vault, picked)).await?
+            && let Some(one) = catalog.stored.iter_mut().find(|one| one.id == picked.id && one.is_sound())
+        {
+            (one.native.status, one.native.problem) = (Status::Unknown, Some(format!("{path}: {problem}")));
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 pub(super) async fn run(vault: &Repository, plan: &Plan, target: &Target, meter: &Meter) -> Result<Outcome> {
