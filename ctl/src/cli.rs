@@ -4,15 +4,18 @@ mod examples;
 mod import;
 mod jobs;
 mod login;
+mod metadata;
 mod migrate;
 mod native;
 mod operate;
 mod report;
 mod repository;
+mod status;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 pub(crate) use import::{ImportArgs, TransferArgs};
 pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
+pub(crate) use metadata::{MetadataCommand, MetadataExportArgs};
 pub(crate) use migrate::MigrateArgs;
 pub(crate) use native::{
     DeclarationArgs, NativeBackupArgs, NativeCommand, NativeDropArgs, NativeRepairArgs, RunArgs, VaultArgs,
@@ -23,6 +26,7 @@ pub(crate) use report::ReportArgs;
 pub(crate) use repository::{
     CopyArgs, ExportArgs, HoldArgs, LocationArgs, PruneArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode,
 };
+pub(crate) use status::OverviewArgs;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -36,6 +40,8 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Show on one screen whether the data is safe, what is running, and what needs attention.
+    Status(OverviewArgs),
     /// Back up a database and wait for the job.
     Backup(BackupJobArgs),
     /// Restore a database or some of its tables and wait for the job.
@@ -71,6 +77,9 @@ pub(crate) enum Command {
     /// Protect the backups of a Doris or StarRocks cluster: verify, deduplicate, expire and write them back.
     #[command(subcommand, after_help = native::EXAMPLES)]
     Native(NativeCommand),
+    /// Back up the metadata of a running cluster.
+    #[command(subcommand, after_help = metadata::HELP)]
+    Metadata(MetadataCommand),
     /// Print a shell completion script.
     Completion(CompletionArgs),
     /// Create a cluster secret or metadata key, or print the metrics token.

@@ -2,7 +2,7 @@
 //!
 //! Exit codes: 0 success; 1 failure, or a check found a problem; 2 invalid request (usage, a port in use, no such
 //! cluster, an impossible migration); 3 a migration finished but its source has changed since, or an import refused
-//! some tables; 4 a repository is damaged; 5 a repository's passphrase or key file is missing or wrong.
+//! some tables, or `status` has only warnings; 4 a repository is damaged; 5 a repository's passphrase or key file is missing or wrong.
 //!
 //! This is a library only so that `coffer-bench` can share its local clusters, SQL sessions and TPC-H tables, and so
 //! that the simulation can run migrations.
@@ -17,6 +17,7 @@ pub mod http;
 mod import;
 pub mod interrupt;
 mod jobs;
+mod metadata;
 mod migrate;
 mod native;
 mod report;
@@ -25,6 +26,7 @@ pub mod screen;
 mod secret;
 pub mod simulated;
 pub mod sql;
+mod status;
 pub mod tour;
 mod url;
 
@@ -103,6 +105,8 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         cli::Command::Backup(args) => return jobs::with_json_error(&args.job, jobs::backup(&args).await),
         cli::Command::Restore(args) => return jobs::with_json_error(&args.job, jobs::restore(&args).await),
         cli::Command::Verify(args) => return jobs::with_json_error(&args.job, jobs::verify(&args).await),
+        cli::Command::Status(args) => return status::run(&args).await,
+        cli::Command::Metadata(cli::MetadataCommand::Export(args)) => metadata::export(&args).await?,
         cli::Command::Report(args) => return report::run(&args).await,
         cli::Command::Cluster(command) => cluster::run(command).await?,
         cli::Command::Bench { arguments } => exec(Command::new(find_program(BENCH_PROGRAM)?).args(arguments))?,

@@ -6,7 +6,7 @@ use crate::forward;
 use crate::metrics::Metrics;
 use async_trait::async_trait;
 use coffer_fe_console::{Cluster, Identity, Options, Outcome, Table};
-use coffer_stdx::{Error, Result};
+use coffer_stdx::Result;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,7 +32,10 @@ impl Frontend {
         match forward::run_any(&self.context, &mut session, sql, statement).await? {
             Answer::Rows(set) => Ok(Outcome { table: Table::new(set.columns, set.rows), warnings: session.warnings }),
             Answer::Done(done) => Ok(Outcome { table: Table::default(), warnings: done.warnings }),
-            Answer::Stream(_) => Err(Error::bug("the console ran a query")),
+            Answer::Stream(query) => {
+                let set = forward::collect(query).await?;
+                Ok(Outcome { table: Table::new(set.columns, set.rows), warnings: Vec::new() })
+            }
         }
     }
 }

@@ -156,6 +156,8 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
     let (processes, started_ms, dynamics) = (Processes::default(), now_ms(), crate::exec::dynamic::Dynamics::default());
     let context =
         Context { meta, backends, loads, engine, jobs, login, audit, config, dynamics, processes, started_ms };
+    let engine = context.engine.clone().with_backup_state(Arc::new(forward::BackupTables(context.clone())));
+    let context = Context { engine, ..context };
     shutdown.spawn(forward::follow(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::partition_scheduler::run(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::purge::run(context.clone(), shutdown.clone()));

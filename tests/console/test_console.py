@@ -177,6 +177,7 @@ class Console(unittest.TestCase):
         self.restore_a_dropped_table()
         self.schedules()
         self.undo_from_history()
+        self.put_deleted_rows_back()
         self.undo_from_the_archive()
         self.recycle_bin_and_attachment()
         self.drill_copy_and_log()
@@ -315,6 +316,23 @@ class Console(unittest.TestCase):
         self.tab_to("Change the selection")
         self.press("Restore")
         self.assertEqual((self.ids("loans_then"), self.ids("loans")), (list(range(100)), list(range(10))))
+
+    def put_deleted_rows_back(self):
+        for model, expected in (("UNIQUE", ["kept", "later", None]), ("DUPLICATE", ["kept", "later", "old", None, None])):
+            table = f"{model.lower()}_rows"
+            self.sql(f"CREATE TABLE bank.{table} (id INT, note STRING) {model} KEY(id) DISTRIBUTED BY HASH(id) BUCKETS 1")
+            self.sql(f"INSERT INTO bank.{table} VALUES (1, 'kept'), (2, 'old'), (3, NULL), (3, NULL)")
+            self.sql(f"DELETE FROM bank.{table} WHERE id > 1 OR note = '<b>'")
+            self.sql(f"INSERT INTO bank.{table} VALUES (2, 'later')")
+            self.open("/timeline?database=bank")
+            self.see("WHERE id > 1 OR note = '<b>'")
+            self.press(f"Put the rows back: DELETE {table}")
+            self.look("deleted")
+            self.press("Put the rows back")
+            self.assertEqual([note for (note,) in self.sql(f"SELECT note FROM bank.{table} ORDER BY id, note")], expected)
+            self.press(f"Put the rows back: DELETE {table}")
+            self.see("have been put back")
+            self.sql(f"DROP TABLE bank.{table} FORCE")
 
     def undo_from_the_archive(self):
         self.sql(f"CREATE REPOSITORY spare WITH BROKER local_broker ON LOCATION 'file://{self.dir}/repos/spare'")

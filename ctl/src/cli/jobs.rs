@@ -70,8 +70,8 @@ pub(crate) struct RestoreJobArgs {
     /// The label of a snapshot of --database. Default: the database's newest snapshot.
     #[arg(long)]
     pub(crate) label: Option<String>,
-    /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z".
-    #[arg(long, conflicts_with = "label")]
+    /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z" or "-10 MINUTE".
+    #[arg(long, allow_hyphen_values = true, conflicts_with = "label")]
     pub(crate) as_of: Option<String>,
     /// Only these tables and views, separated by commas. NAME=OTHER restores one under another name.
     #[arg(long, value_delimiter = ',', value_parser = table)]

@@ -5,13 +5,15 @@ use super::finding::{Finding, Level};
 use crate::sql::Row;
 
 const CHECK: &str = "backups";
+/// A daily export may be a little late.
+const MAX_EXPORT_AGE_S: i64 = 26 * 3_600;
 
 /// Databases that one finding names, and lines of a schedule's error that it quotes.
 const MAX_QUOTED: usize = 3;
 /// The causes and statuses that are only warnings, for a frontend of an earlier release, which gives no verdict.
 const MILD: [&str; 9] = ["", "OK", "EMPTY", "WARNING", "UNPROTECTED", "CANCELLED", "CLOCK", "INCOMPLETE", "PAUSED"];
 
-pub(super) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
+pub(crate) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
     let (repeated, first): (Vec<&Row>, Vec<&Row>) =
         protection.iter().partition(|row| !matches!(row.get("SameProblemAs"), "" | "NULL"));
     let mut findings: Vec<Finding> = first.into_iter().filter_map(|row| database(row, &repeated)).collect();
@@ -55,8 +57,22 @@ fn schedule(row: &Row) -> Option<Finding> {
     Some(if row.get("State") == "PAUSED" { Finding { level: Level::Warning, ..finding } } else { finding })
 }
 
+/// Takes the row of SHOW PROC "/metadata_export". A cluster without a backup schedule is not asked for a first export.
+pub(super) fn metadata_export(row: &Row, has_schedule: bool) -> Option<Finding> {
+    let advice = "run cofferctl metadata export, and enable its timer; see section 9 of the guide";
+    let Ok(age_s) = row.get("AgeSeconds").parse::<i64>() else {
+        return has_schedule.then(|| Finding::warning(CHECK, "metadata", "no export is recorded", advice));
+    };
+    let found = format!("last exported at {} UTC", row.get("LastExport"));
+    Some(if age_s.abs() > MAX_EXPORT_AGE_S {
+        Finding::warning(CHECK, "metadata", found, advice)
+    } else {
+        Finding::ok(CHECK, "metadata", found)
+    })
+}
+
 /// Takes a row of SHOW NOTIFICATIONS. While deliveries fail, nobody learns of a failed backup.
-pub(super) fn notification(row: &Row) -> Option<Finding> {
+pub(crate) fn notification(row: &Row) -> Option<Finding> {
     let about = format!("notification {}", row.get("Name"));
     match row.get("State") {
         "OK" => None,
@@ -123,5 +139,14 @@ mod tests {
         let [found] = judge(&Vec::from_iter((0..100).map(row)), &[]).try_into().unwrap();
         assert_eq!((found.level, found.advice.as_str()), (Level::Problem, "act"));
         assert!(found.found.ends_with("d1, d2, d3 and 96 more"), "{found:?}");
+    }
+
+    #[test]
+    fn an_old_or_missing_export_is_a_warning() {
+        let level = |age, has_schedule| {
+            metadata_export(&Row::of(&[("AgeSeconds", age)]), has_schedule).map(|found| found.level)
+        };
+        assert_eq!([level("86400", true), level("", false)], [Some(Level::Ok), None]);
+        assert_eq!([level("200000", false), level("-200000", false), level("", true)], [Some(Level::Warning); 3]);
     }
 }

@@ -4,9 +4,9 @@
 //! and `local` checks this machine.
 
 mod accounts;
-mod backups;
+pub(crate) mod backups;
 mod cluster;
-mod finding;
+pub(crate) mod finding;
 mod links;
 mod local;
 mod membership;
@@ -69,28 +69,15 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
 
 /// Check a cluster. `own` is the client certificate and key file to present to the gRPC ports.
 async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &Path) -> Result<Vec<Finding>> {
-    let address = login.address.clone();
     let shown = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
     let authority = login.ca.as_deref().map(|ca| Authority::with_client_certificate(ca, shown)).transpose()?;
     let certificates = authority.map(|authority| Certificates { authority, own: own.is_some() });
-    let mut session = Session::new(login);
+    let mut session = Session::new(login.clone());
     let mut skipped = Vec::new();
     let shown = match gather(&mut session, &mut skipped).await {
         Ok(shown) => shown,
         Err(error) if error.kind() == coffer_stdx::ErrorKind::Invalid => return Err(error),
-        Err(error) => {
-            let insecure = certificates.is_none() && error.number() == TLS_REQUIRED;
-            let advice = if insecure {
-                "the frontend requires TLS; pass the cluster's CA certificate with --ca ca.pem"
-            } else if error.kind() == coffer_stdx::ErrorKind::Denied {
-                "pass --user, and put the password in the environment variable COFFER_PASSWORD"
-            } else if error.reason() == Some(Reason::NoLeader) {
-                "a majority of the frontends must be running; check each of them, and see section 9 of the guide"
-            } else {
-                "check the address and --ca, run systemctl status coffer-fe on that host, or try another frontend"
-            };
-            return Ok(vec![Finding::problem("nodes", &format!("frontend {address}"), error.message(), advice)]);
-        }
+        Err(error) => return Ok(vec![unanswered(&login, &error)]),
     };
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
     findings.append(&mut skipped);
@@ -107,10 +94,37 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
     Ok(findings)
 }
 
+pub(crate) fn unanswered(login: &Login, error: &Error) -> Finding {
+    let insecure = login.ca.is_none() && error.number() == TLS_REQUIRED;
+    let advice = if insecure {
+        "the frontend requires TLS; pass the cluster's CA certificate with --ca ca.pem"
+    } else if error.kind() == coffer_stdx::ErrorKind::Denied {
+        "pass --user, and put the password in the environment variable COFFER_PASSWORD"
+    } else if error.reason() == Some(Reason::NoLeader) {
+        "a majority of the frontends must be running; check each of them, and see section 9 of the guide"
+    } else {
+        "check the address and --ca, run systemctl status coffer-fe on that host, or try another frontend"
+    };
+    Finding::problem("nodes", &format!("frontend {}", login.address), error.message(), advice)
+}
+
+/// The nodes, links and repositories that fail, and the checks that could not be made.
+pub(crate) async fn outages(session: &mut Session) -> Result<Vec<Finding>> {
+    let mut findings = Vec::new();
+    let judged = cluster::judge(&gather_nodes(session, &mut findings).await?, env!("CARGO_PKG_VERSION"));
+    findings.extend(judged.into_iter().filter(|one| one.level == Level::Problem || one.check == "links"));
+    Ok(findings)
+}
+
 async fn check_backups(session: &mut Session) -> Vec<Finding> {
     let protection = session.query("SHOW PROC \"/protection\"").await;
     match (protection, session.query("SHOW BACKUP SCHEDULES").await) {
-        (Ok(protection), Ok(schedules)) => backups::judge(&protection, &schedules),
+        (Ok(protection), Ok(schedules)) => {
+            let mut findings = backups::judge(&protection, &schedules);
+            let export = optional(session, "SHOW PROC \"/metadata_export\"", &mut findings).await;
+            findings.extend(export.first().and_then(|row| backups::metadata_export(row, !schedules.is_empty())));
+            findings
+        }
         (Err(error), _) | (_, Err(error)) => {
             let advice = "run doctor as a user with ADMIN_PRIV, against a frontend of this version";
             vec![Finding::warning("backups", "databases", format!("not checked: {}", error.message()), advice)]
@@ -119,7 +133,7 @@ async fn check_backups(session: &mut Session) -> Vec<Finding> {
 }
 
 /// The rows of a statement whose failure should not stop the other checks. A failure is added to `skipped`.
-async fn optional(session: &mut Session, statement: &str, skipped: &mut Vec<Finding>) -> Vec<Row> {
+pub(crate) async fn optional(session: &mut Session, statement: &str, skipped: &mut Vec<Finding>) -> Vec<Row> {
     session
         .query(statement)
         .await
@@ -136,7 +150,7 @@ fn not_checked(subject: &str, error: &Error) -> Option<Finding> {
     (!is_absent).then(|| Finding::warning("nodes", subject, format!("not checked: {}", error.message()), advice))
 }
 
-async fn gather(session: &mut Session, skipped: &mut Vec<Finding>) -> Result<ClusterStatus> {
+async fn gather_nodes(session: &mut Session, skipped: &mut Vec<Finding>) -> Result<ClusterStatus> {
     let mut shown = ClusterStatus {
         frontends: session.query("SHOW FRONTENDS").await?,
         backends: session.query("SHOW BACKENDS").await?,
@@ -151,6 +165,11 @@ async fn gather(session: &mut Session, skipped: &mut Vec<Finding>) -> Result<Clu
         }
     }
     shown.links = optional(session, "SHOW PROC \"/links\"", skipped).await;
+    Ok(shown)
+}
+
+async fn gather(session: &mut Session, skipped: &mut Vec<Finding>) -> Result<ClusterStatus> {
+    let mut shown = gather_nodes(session, skipped).await?;
     let health = optional(session, "SHOW PROC \"/cluster_health/tablet_health\"", skipped).await;
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();
     let mut failed = Vec::new();

@@ -24,7 +24,7 @@ pub struct Outcome {
 pub trait Cluster: Send + Sync + 'static {
     async fn log_in(&self, user: &str, password: &str, host: &str) -> Result<Identity>;
 
-    /// Runs a SHOW or EXPLAIN statement for a page. The statement is not audited, because pages refresh every few seconds.
+    /// Runs SHOW, EXPLAIN or a count for a page. The statement is not audited, because pages refresh every few seconds.
     async fn read(&self, who: &Identity, sql: &str) -> Result<Table>;
 
     /// Runs a statement that the operator asked for, and records it in the audit log.
@@ -35,20 +35,23 @@ pub trait Cluster: Send + Sync + 'static {
 pub struct Table {
     columns: Vec<String>,
     rows: Vec<Vec<Option<String>>>,
+    bytes: usize,
 }
 
 impl Table {
     /// Creates a result set. A `None` cell is NULL.
     pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Table {
-        Table { columns, rows }
+        let bytes = rows.iter().flatten().map(|cell| size_of_val(cell) + cell.as_ref().map_or(0, String::len)).sum();
+        Table { columns, rows, bytes }
     }
 
     pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = Row<'_>> + ExactSizeIterator {
         self.rows.iter().map(|cells| Row { columns: &self.columns, cells })
     }
 
-    pub(crate) fn cells(&self) -> usize {
-        self.rows.len() * self.columns.len()
+    /// Roughly the memory that it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(crate) fn is_empty(&self) -> bool {

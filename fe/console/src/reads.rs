@@ -9,10 +9,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const MAX_READS: usize = 64;
-/// Maximum cells in the results that are kept. A listing of 10,000 snapshots has 130,000.
-const MAX_CELLS: usize = 400_000;
-/// This many results are kept whatever their size, so that a page can collect its own.
-const READS_PER_PAGE: usize = 10;
+/// Maximum size of the results that are kept beside the one in use. A listing of 10,000 snapshots takes about 5 MiB.
+const MAX_BYTES: usize = 48 << 20;
 
 /// One run of a statement.
 #[derive(Debug, Clone)]
@@ -40,9 +38,9 @@ impl Read {
         self.result.has_changed().is_ok() && self.result.borrow().is_none()
     }
 
-    fn cells(&self) -> usize {
+    fn bytes(&self) -> usize {
         let result = self.result.borrow();
-        result.iter().chain(self.earlier.iter().map(|(_, result)| result)).flatten().map(|table| table.cells()).sum()
+        result.iter().chain(self.earlier.iter().map(|(_, result)| result)).flatten().map(|table| table.bytes()).sum()
     }
 }
 
@@ -67,10 +65,10 @@ impl Reads {
                 Read { earlier, ..Read::start(cluster, who, sql) }
             }
         };
-        let (mut count, mut cells) = (1, read.cells());
+        let (mut count, mut bytes) = (1, 0);
         all.retain(|(.., other)| {
-            (count, cells) = (count + 1, cells + other.cells());
-            other.is_running() || count <= READS_PER_PAGE || (count <= MAX_READS && cells <= MAX_CELLS)
+            (count, bytes) = (count + 1, bytes + other.bytes());
+            other.is_running() || (count <= MAX_READS && bytes <= MAX_BYTES)
         });
         all.push_front((who.clone(), sql.to_owned(), read.clone()));
         Ok(read)

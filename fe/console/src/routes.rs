@@ -3,8 +3,8 @@
 use crate::cluster::Cluster;
 use crate::console::{Console, Options};
 use crate::pages::{
-    archive, attach, backup, copy, job, jobs, log, lost, moment, nodes, notifications, overview, rate, repositories,
-    restore, schedules, snapshot, timeline, undo,
+    archive, attach, backup, copy, deleted, job, jobs, log, lost, moment, nodes, notifications, overview, rate,
+    repositories, restore, schedules, snapshot, timeline, undo,
 };
 use crate::{access, actions};
 use axum::Router;
@@ -31,6 +31,7 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
         .route("/timeline", get(timeline::page))
         .route("/moment", get(moment::page).post(moment::page))
         .route("/moment/review", post(moment::confirm::review_or_submit))
+        .route("/deleted", get(deleted::page).post(deleted::page))
         .route("/undo", get(undo::page))
         .route("/recover", post(undo::recover))
         .route("/attach", get(attach::page).post(attach::submit))

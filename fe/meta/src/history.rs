@@ -78,6 +78,14 @@ impl State {
         self.window_start_ms(database.id, table.id, now_ms).max(erasure.map_or(0, |entry| entry.at_ms))
     }
 
+    /// The journaled commits after `at_ms` that changed one of the table's partitions for which `counts` is true.
+    pub fn commits_after(&self, db: DbId, table: TableId, at_ms: u64, counts: impl Fn(PartitionId) -> bool) -> u64 {
+        let is_counted =
+            |previous: &Previous| matches!(previous, Previous::Version { partition, .. } if counts(*partition));
+        let later = self.changes_of(db, table).take_while(|entry| entry.at_ms > at_ms);
+        later.filter(|entry| entry.of_table(table).any(is_counted)).count() as u64
+    }
+
     /// The journal entries of a table, newest first.
     pub fn changes_of(&self, db: DbId, table: TableId) -> impl Iterator<Item = &Entry> {
         let entries = self.history.journal(db).into_iter().flat_map(|journal| journal.entries.values().rev());
@@ -93,7 +101,7 @@ impl State {
     }
 
     /// Time travel needs the table's entries after this time.
-    pub(crate) fn window_start_ms(&self, db: DbId, id: TableId, now_ms: u64) -> u64 {
+    pub fn window_start_ms(&self, db: DbId, id: TableId, now_ms: u64) -> u64 {
         let Some((database, table)) = self.table_by_id(db, id) else { return u64::MAX };
         let began_ms = Some(self.history.began_ms).filter(|ms| *ms > 0).unwrap_or(now_ms);
         let start_ms = self.history.journal(db).and_then(|journal| journal.starts.get(&id)).copied().unwrap_or(0);

@@ -4,7 +4,8 @@ use crate::scan::pin::{Pinned, PinnedTable};
 use crate::scan::source::Source;
 use crate::scan::statistics::StatisticsCache;
 use crate::scan::table::CofferTable;
-use crate::system::{INFORMATION_SCHEMA, System};
+use crate::system::System;
+use crate::system_tables::INFORMATION_SCHEMA;
 use async_trait::async_trait;
 use datafusion::catalog::{CatalogProvider, SchemaProvider, TableProvider};
 use datafusion::common::Result;
@@ -51,10 +52,9 @@ struct Database {
 }
 
 impl Catalog {
-    /// The statement reads `pinned`, and `information_schema` shows `listed`.
     pub(crate) fn new(
         pinned: &Pinned,
-        mut listed: Pinned,
+        system: System,
         source: &Arc<dyn Source>,
         known: &Arc<StatisticsCache>,
         views: &ViewSlots,
@@ -65,11 +65,7 @@ impl Catalog {
             Arc::new(Database { name: name.clone(), tables, views, source, statistics: known })
         };
         let databases = pinned.databases.iter().map(|(name, tables)| (name.clone(), database(name, tables))).collect();
-        // Do not list the synthetic tables that stand for PARTITION and FOR TIME AS OF clauses.
-        for tables in listed.databases.values_mut() {
-            tables.retain(|name, pinned| *name == pinned.table.name);
-        }
-        Catalog { databases, system: Arc::new(System::new(Arc::new(listed))) }
+        Catalog { databases, system: Arc::new(system) }
     }
 }
 

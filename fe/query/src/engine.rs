@@ -1,5 +1,6 @@
 //! The entry point for queries: takes a snapshot of the catalog and runs the statement in a worker process or in this one.
 
+use crate::backup_state::BackupState;
 use crate::lookup::Snapshot;
 use crate::scan::pin::Clock;
 use crate::scan::source::{Flight, Source};
@@ -21,6 +22,7 @@ use std::sync::Arc;
 pub struct Engine {
     meta: Meta,
     queries: RunningQueries,
+    backups: Option<Arc<dyn BackupState>>,
     pub(super) runner: Runner,
 }
 
@@ -41,6 +43,7 @@ impl Engine {
         Ok(Engine {
             meta,
             queries: backends.queries().clone(),
+            backups: None,
             runner: Runner::Workers(Workers::new(Arc::new(backends), config)?),
         })
     }
@@ -49,8 +52,15 @@ impl Engine {
         Ok(Engine {
             meta,
             queries: RunningQueries::default(),
+            backups: None,
             runner: Runner::InProcess(Executor::new(source, config.query_memory_mb << 20)?),
         })
+    }
+
+    /// Sets the source of the `information_schema` tables about backups.
+    #[must_use]
+    pub fn with_backup_state(self, backups: Arc<dyn BackupState>) -> Engine {
+        Engine { backups: Some(backups), ..self }
     }
 
     /// Plans a statement and starts it. The returned stream yields its rows.
@@ -110,7 +120,12 @@ impl Engine {
             now_ms: now_ms(),
             zone: caller.variables.get("time_zone").map_or("UTC", String::as_str).to_owned(),
         };
-        Arc::new(Snapshot { state: self.meta.view(State::clone), who: caller.who.clone(), clock })
+        Arc::new(Snapshot {
+            state: self.meta.view(State::clone),
+            who: caller.who.clone(),
+            clock,
+            backups: self.backups.clone(),
+        })
     }
 }
 

@@ -324,7 +324,7 @@ async fn statements_do_not_share_their_catalogs() {
         async move {
             let request = Request::new(&caller, "SELECT count(*) FROM t", 0);
             let parsed = statement::parse(&request.sql).unwrap();
-            executor(engine).plan(&request, engine.snapshot(&caller).as_ref(), parsed).await
+            executor(engine).plan(&request, engine.snapshot(&caller), parsed).await
         }
     };
     let (first, _) = plan(caller()).await.unwrap();

@@ -12,6 +12,8 @@
 //! Nothing durable is written here. A crash ends the running queries.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod backup_state;
+mod backup_table;
 mod catalog;
 mod column_types;
 mod compat;
@@ -44,7 +46,8 @@ mod views;
 mod worker;
 mod zone;
 
-use coffer_stdx::blocking;
+pub use backup_state::{BackupState, ShownRows, StateRequest};
+use coffer_stdx::{Error, Result, blocking};
 pub use compat::*;
 pub use engine::Engine;
 pub use functions::user_variables::UserValue;
@@ -59,7 +62,6 @@ pub use zone::zone;
 
 use catalog::{CATALOG, Catalog, ViewSlots};
 use coffer_fe_meta::account::Who;
-use coffer_stdx::{Error, Result};
 use datafusion::catalog::MemoryCatalogProviderList;
 use datafusion::common::config::Dialect;
 use datafusion::error::DataFusionError;
@@ -174,7 +176,7 @@ impl Executor {
         on_deep_stack(self.runtime.handle().clone(), async move {
             let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
-            let (context, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
+            let (context, plan) = executor.plan(&request, metadata, parsed).await?;
             let run = async { context.execute_logical_plan(plan).await?.execute_stream().await };
             let batches = run.await.map_err(|error| from_engine(&error))?;
             let running = executor.runtime.run(batches);
@@ -189,7 +191,7 @@ impl Executor {
         on_deep_stack(self.runtime.handle().clone(), async move {
             let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
-            let (context, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
+            let (context, plan) = executor.plan(&request, metadata, parsed).await?;
             Ok(QueryStream::new(views::final_schema(&context, &plan)?, headings, futures::stream::empty().boxed()))
         })
         .await
@@ -198,10 +200,10 @@ impl Executor {
     async fn plan(
         &self,
         request: &Request,
-        metadata: &dyn Metadata,
+        shared: Arc<dyn Metadata>,
         mut parsed: Parsed,
     ) -> Result<(SessionContext, LogicalPlan)> {
-        let caller = &request.caller;
+        let (caller, metadata) = (&request.caller, shared.as_ref());
         let state = self.base().clone();
         let current = caller.database.as_deref();
         let wanted = parsed.tables(&state, current)?;
@@ -209,16 +211,19 @@ impl Executor {
             parsed.visit(&mut rewrite::groups::Loose);
         }
         let mut beneath = views::resolve_views(metadata, &state, &wanted, current).await?;
-        let target = if wanted.catalog { Target::Catalog } else { Target::Tables };
+        let lists_catalog = !wanted.system.iter().all(|table| system_tables::is_about_backups(table));
+        let target = if lists_catalog { Target::Catalog } else { Target::Tables };
         let mut pinned = metadata.lookup(Lookup::new(target, &wanted, current)).await?;
         pinned.processes.clone_from(&caller.processes);
         // The user may not be allowed to see the tables of the views.
-        let listed = if wanted.catalog { pinned.clone() } else { Pinned::default() };
+        let listed = if lists_catalog { pinned.clone() } else { Pinned::default() };
         views::pin(metadata, &mut pinned, &mut beneath).await?;
-        parsed.fix_names(&pinned, wanted.catalog);
+        parsed.fix_names(&pinned, &wanted.system);
         let slots = ViewSlots::default();
+        let system =
+            system::System::new(listed, shared, caller.variables.get("time_zone").map_or("UTC", String::as_str));
         let context =
-            self.context(state, request, Catalog::new(&pinned, listed, &self.source, &self.statistics, &slots));
+            self.context(state, request, Catalog::new(&pinned, system, &self.source, &self.statistics, &slots));
         views::plan(&context, &slots, beneath).await?;
         let mut plan = plan_statement(&context, parsed.clone()).await;
         if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {

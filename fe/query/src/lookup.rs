@@ -1,6 +1,7 @@
 //! Catalog lookups during planning. The frontend answers all lookups of a statement from one snapshot of the replicated
 //! state and checks privileges there, so a query worker receives only what its statement may read.
 
+use crate::backup_state::{BackupState, ShownRows, StateRequest};
 use crate::rewrite::dialect::Part;
 use crate::scan::pin::{Clock, Pinned};
 use crate::statement::References;
@@ -11,11 +12,20 @@ use coffer_fe_sql::ast::ObjectName;
 use coffer_stdx::Result;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The planner's access to the catalog.
 #[async_trait]
 pub(super) trait Metadata: Send + Sync {
     async fn lookup(&self, lookup: Lookup) -> Result<Pinned>;
+
+    async fn backup_state(&self, request: StateRequest) -> Result<ShownRows>;
+}
+
+impl std::fmt::Debug for dyn Metadata {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Metadata")
+    }
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -54,6 +64,7 @@ pub(super) struct Snapshot {
     pub(super) state: State,
     pub(super) who: Who,
     pub(super) clock: Clock,
+    pub(super) backups: Option<Arc<dyn BackupState>>,
 }
 
 impl Snapshot {
@@ -83,5 +94,10 @@ impl Snapshot {
 impl Metadata for Snapshot {
     async fn lookup(&self, lookup: Lookup) -> Result<Pinned> {
         self.resolve(lookup)
+    }
+
+    async fn backup_state(&self, request: StateRequest) -> Result<ShownRows> {
+        let missing = || coffer_stdx::Error::not_supported("this query engine cannot read the state of backups");
+        self.backups.as_ref().ok_or_else(missing)?.read(&self.who, request).await
     }
 }

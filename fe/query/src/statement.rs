@@ -1,5 +1,6 @@
 //! A parsed statement before planning: the tables that it reads and its column headings.
 
+use crate::errors::from_engine;
 use crate::rewrite::dialect::{Dual, Functions, Part, Partitions, RejectUnsupported};
 use crate::rewrite::having::Having;
 use crate::rewrite::names::Names;
@@ -11,21 +12,17 @@ use crate::rewrite::volatile::VolatileCalls;
 use crate::rewrite::wildcards::Wildcards;
 use crate::rewrite::written_groups::WrittenGroups;
 use crate::scan::pin::Pinned;
-use crate::system::INFORMATION_SCHEMA;
-use crate::system_tables::column_names;
+use crate::system_tables::{INFORMATION_SCHEMA, column_names};
 use coffer_fe_meta::error::syntax;
 use coffer_fe_sql::ast::ObjectName;
 use coffer_fe_sql::grammar::{Grammar, MAX_QUERY_NESTING};
-use coffer_fe_sql::time_travel;
-use coffer_fe_sql::walk;
+use coffer_fe_sql::{time_travel, walk};
 use coffer_stdx::{Error, Result};
 use datafusion::execution::session_state::SessionState;
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::{self as sql, Expr, ObjectNamePart, SelectItem, SetExpr, VisitorMut};
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
-
-use crate::errors::from_engine;
 
 #[derive(Debug, Clone)]
 pub(super) struct Parsed {
@@ -40,6 +37,8 @@ pub(super) struct References {
     pub(super) parts: BTreeMap<String, Part>,
     /// Whether the statement reads `information_schema`.
     pub(super) catalog: bool,
+    /// The tables of `information_schema` that it names.
+    pub(super) system: Vec<String>,
 }
 
 pub(super) fn parse(text: &str) -> Result<Parsed> {
@@ -112,10 +111,13 @@ impl Parsed {
             let _ = walk(inner, &mut FoldCatalog);
         }
         let references = state.resolve_table_references(&self.statement).map_err(|error| from_engine(&error))?;
-        let mut wanted = References { names: Vec::new(), parts, catalog: false };
+        let mut wanted = References { names: Vec::new(), parts, catalog: false, system: Vec::new() };
         for reference in references {
             match reference.schema().or(current.filter(|current| *current == INFORMATION_SCHEMA)) {
-                Some(INFORMATION_SCHEMA) => wanted.catalog = true,
+                Some(INFORMATION_SCHEMA) => {
+                    wanted.catalog = true;
+                    wanted.system.push(reference.table().to_ascii_lowercase());
+                }
                 database => wanted
                     .names
                     .push(ObjectName { database: database.map(str::to_owned), name: reference.table().to_owned() }),
@@ -125,19 +127,17 @@ impl Parsed {
     }
 
     /// Rewrites column references to their declared case.
-    pub(super) fn fix_names(&mut self, pinned: &Pinned, catalog: bool) {
+    pub(super) fn fix_names(&mut self, pinned: &Pinned, system: &[String]) {
         let mut names = Names::default();
         let tables = pinned.databases.values().flat_map(|tables| tables.values());
-        for column in tables.flat_map(|table| &table.table.schema.columns) {
+        for column in tables.filter(|table| table.readable).flat_map(|table| &table.table.schema.columns) {
             names.add(&column.name);
             if matches!(column.kind, coffer_table::ColumnType::Nested(_)) {
                 names.add_nested(&column.name);
             }
         }
         pinned.view_columns.iter().for_each(|name| names.add(name));
-        if catalog {
-            column_names().for_each(|name| names.add(name));
-        }
+        system.iter().flat_map(|table| column_names(table)).for_each(|name| names.add(name));
         names.apply(&mut self.statement);
     }
 

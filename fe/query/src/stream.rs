@@ -22,6 +22,11 @@ impl QueryStream {
         QueryStream { columns: columns(&schema, headings), schema, batches }
     }
 
+    /// A result that is not a query's, and too large to hold in memory.
+    pub fn of_batches(schema: SchemaRef, batches: BoxStream<'static, Result<RecordBatch>>) -> QueryStream {
+        QueryStream::new(schema, None, batches)
+    }
+
     pub fn schema(&self) -> SchemaRef {
         SchemaRef::clone(&self.schema)
     }

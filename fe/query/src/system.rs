@@ -2,10 +2,12 @@
 //!
 //! Each table is built when a statement names it, from that statement's copy of the catalog (`Pinned`).
 
+use crate::backup_table::BackupTable;
 use crate::granted::Granted;
+use crate::lookup::Metadata;
 use crate::scan::pin::{Pinned, PinnedTable};
 use crate::system_starrocks::{partitions_meta, tables_config};
-use crate::system_tables::{columns_of, table_names};
+use crate::system_tables::{INFORMATION_SCHEMA, columns_of, is_about_backups, table_names};
 use async_trait::async_trait;
 use coffer_fe_meta::account::Scope;
 use coffer_fe_meta::catalog::view::View;
@@ -16,8 +18,6 @@ use datafusion::catalog::{MemTable, SchemaProvider, TableProvider};
 use datafusion::common::Result;
 use std::sync::Arc;
 
-pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
-
 /// The collation reported to clients. It is a binary one, because text compares bytewise.
 const COLLATION: &str = "utf8mb4_0900_bin";
 const CHARACTER_SET: &str = "utf8mb4";
@@ -26,12 +26,18 @@ const KEY: &str = "unique_key";
 
 #[derive(Debug)]
 pub(crate) struct System {
-    pinned: Arc<Pinned>,
+    pinned: Pinned,
+    metadata: Arc<dyn Metadata>,
+    zone: String,
 }
 
 impl System {
-    pub(crate) fn new(pinned: Arc<Pinned>) -> System {
-        System { pinned }
+    pub(crate) fn new(mut pinned: Pinned, metadata: Arc<dyn Metadata>, zone: &str) -> System {
+        // Do not list the synthetic tables that stand for PARTITION and FOR TIME AS OF clauses.
+        for tables in pinned.databases.values_mut() {
+            tables.retain(|name, pinned| *name == pinned.table.name);
+        }
+        System { pinned, metadata, zone: zone.to_owned() }
     }
 }
 
@@ -43,6 +49,9 @@ impl SchemaProvider for System {
 
     async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let Some(columns) = columns_of(name) else { return Ok(None) };
+        if is_about_backups(name) {
+            return Ok(Some(Arc::new(BackupTable::new(name, Arc::clone(&self.metadata), &self.zone))));
+        }
         let rows = self.rows(name);
         let batch = batch(&columns, &rows)?;
         Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
@@ -65,7 +74,10 @@ impl System {
             "tables" => tables(pinned),
             "columns" => {
                 let of_tables = self.pinned_tables().flat_map(|(database, table)| columns_of_table(database, table));
-                of_tables.chain(pinned.views.iter().flat_map(columns_of_view)).collect()
+                of_tables
+                    .chain(pinned.views.iter().flat_map(columns_of_view))
+                    .chain(columns_of_backup_tables())
+                    .collect()
             }
             "views" => pinned.views.iter().map(view_row).collect(),
             "partitions" => self.pinned_tables().flat_map(|(database, table)| partitions_of(database, table)).collect(),
@@ -204,6 +216,15 @@ fn columns_of_table<'a>(database: &'a str, table: &'a PinnedTable) -> impl Itera
 fn columns_of_view((database, view): &(String, View)) -> Vec<Row> {
     let columns = view.columns.iter().enumerate();
     columns.map(|(at, column)| column_row(database, &view.name, at + 1, None, column)).collect()
+}
+
+/// Query builders such as Grafana's read these.
+fn columns_of_backup_tables() -> impl Iterator<Item = Row> {
+    table_names().into_iter().filter(|table| is_about_backups(table)).flat_map(|table| {
+        BackupTable::columns(table)
+            .enumerate()
+            .map(|(at, column)| column_row(INFORMATION_SCHEMA, table, at + 1, None, &column))
+    })
 }
 
 fn view_row((database, view): &(String, View)) -> Row {

@@ -1,7 +1,11 @@
-//! The tables of `information_schema` and their columns, as MySQL 8 has them, and three of StarRocks.
+//! The tables of `information_schema` and their columns, as MySQL 8 has them, three of StarRocks, and those about backups.
 
-/// Each table's name and columns, sorted by name. A `#` marks a numeric column. Tables for features that Coffer lacks
-/// exist but are empty, so that tools get no rows instead of an error.
+use coffer_table::ColumnType;
+
+pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
+
+/// Each table's name and columns, sorted by name. `#` marks a number, `@` a time and `?` a boolean.
+/// Tables for features that Coffer lacks exist but are empty, so that tools get no rows instead of an error.
 const TABLES: [(&str, &str); 32] = [
     ("character_sets", "CHARACTER_SET_NAME DEFAULT_COLLATE_NAME DESCRIPTION MAXLEN#"),
     ("check_constraints", "CONSTRAINT_CATALOG CONSTRAINT_SCHEMA CONSTRAINT_NAME CHECK_CLAUSE"),
@@ -120,19 +124,63 @@ const TABLES: [(&str, &str); 32] = [
     ),
 ];
 
-/// The names of the tables, sorted.
-pub fn table_names() -> Vec<&'static str> {
-    TABLES.iter().map(|(name, _)| *name).collect()
+/// The tables whose rows come from SHOW statements. A column has the SHOW column whose name lacks its underscores.
+const BACKUP_TABLES: [(&str, &str); 5] = [
+    (
+        "backup_jobs",
+        "job_id# kind db_name label repository schedule activity cause state create_time@ finished_time@ bytes_done# \
+         bytes_total# new_bytes# reused_bytes# warnings source",
+    ),
+    (
+        "backup_schedules",
+        "name db_name repository schedule state next_run@ last_success@ last_snapshot last_error activity time_zone \
+         properties create_time@ unowned# archive_lag# copy_lag#",
+    ),
+    (
+        "protection",
+        "db_name verdict status cause detail advice loss_seconds# last_backup@ age_seconds# repository snapshot next_run@ \
+         last_checked@ last_verified@ last_read_back@ data_bytes# snapshot_bytes# archive_repository copy_repository \
+         copy_status copy_lag# last_drill@ drill_status last_passed_drill@ recovery_seconds# unreadable_tablets# leaves_rows_out?",
+    ),
+    (
+        "recovery_points",
+        "repository db_name kind state start_time@ end_time@ tables snapshot held? cluster_id database_id# message other_names",
+    ),
+    (
+        "snapshots",
+        "repository db_name snapshot backup_time@ timestamp state status type new_bytes# reused_bytes# hold? schedule \
+         last_checked@ last_verified@ kept_because purpose",
+    ),
+];
+
+pub(super) fn is_about_backups(table: &str) -> bool {
+    BACKUP_TABLES.iter().any(|(name, _)| *name == table)
 }
 
-/// The columns of a table, with `#` marking numeric ones.
+/// The names of the tables, sorted.
+pub fn table_names() -> Vec<&'static str> {
+    let mut names = Vec::from_iter(TABLES.iter().chain(&BACKUP_TABLES).map(|(name, _)| *name));
+    names.sort_unstable();
+    names
+}
+
+/// The columns of a table, with the marks of their types.
 pub(super) fn columns_of(table: &str) -> Option<Vec<&'static str>> {
-    let (_, columns) = TABLES.iter().find(|(name, _)| *name == table)?;
+    let (_, columns) = TABLES.iter().chain(&BACKUP_TABLES).find(|(name, _)| *name == table)?;
     Some(columns.split_whitespace().collect())
 }
 
-pub(super) fn column_names() -> impl Iterator<Item = &'static str> {
-    TABLES.iter().flat_map(|(_, columns)| columns.split_whitespace().map(|column| column.trim_end_matches('#')))
+pub(super) fn column_names(table: &str) -> impl Iterator<Item = &'static str> + use<> {
+    columns_of(table).into_iter().flatten().map(|column| column.trim_end_matches(['#', '@', '?']))
+}
+
+pub(super) fn type_of(column: &str) -> ColumnType {
+    match column.chars().last() {
+        Some('#') => ColumnType::BigInt,
+        Some('@') => ColumnType::DateTime { scale: 3 },
+        Some('?') => ColumnType::Boolean,
+        _ => ColumnType::String,
+    }
 }
 
 #[cfg(test)]
@@ -143,6 +191,6 @@ mod tests {
     fn tables_are_sorted_and_have_columns() {
         assert!(table_names().is_sorted());
         assert!(table_names().iter().all(|table| columns_of(table).is_some_and(|columns| columns.len() > 1)));
-        assert!(columns_of("nothing").is_none() && column_names().any(|name| name == "ORDINAL_POSITION"));
+        assert!(columns_of("nothing").is_none() && column_names("columns").any(|name| name == "ORDINAL_POSITION"));
     }
 }

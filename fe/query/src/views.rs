@@ -104,7 +104,7 @@ pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &
         };
         let lookup = Lookup::new(Target::TablesOfView, &one.wanted, Some(&one.database));
         let own = metadata.lookup(lookup).await.map_err(shown)?;
-        one.parsed.fix_names(&own, one.wanted.catalog);
+        one.parsed.fix_names(&own, &one.wanted.system);
         for (database, tables) in own.databases {
             pinned.databases.entry(database).or_default().extend(tables);
         }
@@ -171,10 +171,10 @@ impl Executor {
             // Check privileges on the text that will be stored. Plan it without a current database, because it must
             // mean the same in every session.
             request.caller.database = None;
-            let query = executor.without_stars(&request, metadata.as_ref(), &query).await?;
+            let query = executor.without_stars(&request, Arc::clone(&metadata), &query).await?;
             let mut kept = statement::parse(&query)?;
             kept.take_headings();
-            let (context, plan) = executor.plan(&request, metadata.as_ref(), kept).await?;
+            let (context, plan) = executor.plan(&request, Arc::clone(&metadata), kept).await?;
             let schema = final_schema(&context, &plan)?;
             let fields = schema.fields();
             let columns = fields.iter().enumerate().map(|(at, field)| {
@@ -187,12 +187,12 @@ impl Executor {
         .await
     }
 
-    async fn without_stars(&self, request: &Request, metadata: &dyn Metadata, query: &str) -> Result<String> {
+    async fn without_stars(&self, request: &Request, metadata: Arc<dyn Metadata>, query: &str) -> Result<String> {
         let mut parsed = statement::parse(query)?;
         let mut columns = Vec::new();
         for probe in stars::probes(&mut parsed)? {
             // Ignore an error in resolving one `*`: planning the whole query reports it later.
-            let planned = self.plan(request, metadata, probe).await;
+            let planned = self.plan(request, Arc::clone(&metadata), probe).await;
             columns.push(planned.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
         }
         stars::expand(&mut parsed, columns);
@@ -281,7 +281,7 @@ mod tests {
     fn a_cte_shadows_the_table_of_the_same_name() {
         let mut parsed = statement::parse("WITH t AS (SELECT x FROM t WHERE x > 1) SELECT x FROM t").unwrap();
         let names = vec![ObjectName { database: None, name: "t".to_owned() }];
-        let wanted = References { names, parts: Default::default(), catalog: false };
+        let wanted = References { names, parts: Default::default(), catalog: false, system: Vec::new() };
         let kept = qualified(&mut parsed, &wanted, Some("d")).unwrap();
         assert_eq!(kept, "WITH t AS (SELECT x FROM `d`.`t` WHERE x > 1) SELECT x FROM t");
         let mut parsed = statement::parse("WITH t AS (SELECT 1) SELECT x FROM t PARTITION (p)").unwrap();

@@ -184,6 +184,12 @@ impl Meta {
         self.shared.view(look)
     }
 
+    /// Writes the current state as an image that [`crate::offline::import`] reads. Blocking, but changes continue meanwhile.
+    pub fn export(&self, out: impl std::io::Write) -> Result<u64> {
+        let (position, state) = self.shared.freeze();
+        crate::image::write(out, &position, &state)
+    }
+
     /// Watches the index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.shared.applied()

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 /// The state, shared between the state machine and its readers.
 pub(super) struct Shared {
     state: RwLock<State>,
+    /// The last applied entry, and the membership then. It changes only under the write lock of `state`.
+    position: Mutex<SnapshotMeta>,
     applied: watch::Sender<u64>,
     snapshots: Mutex<SnapshotFigures>,
     log: OnceLock<Arc<LogCounters>>,
@@ -39,6 +41,7 @@ impl Shared {
     pub(super) fn new(state: State, applied: u64) -> Shared {
         Shared {
             state: RwLock::new(state),
+            position: Mutex::default(),
             applied: watch::Sender::new(applied),
             snapshots: Mutex::default(),
             log: OnceLock::new(),
@@ -75,6 +78,17 @@ impl Shared {
         change(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
     }
 
+    fn position(&self) -> MutexGuard<'_, SnapshotMeta> {
+        self.position.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A cheap copy of the state, with the log position that it belongs to.
+    pub(super) fn freeze(&self) -> (SnapshotMeta, State) {
+        let (position, state) = self.view(|state| (self.position().clone(), state.clone()));
+        let snapshot_id = format!("{}-{}", position.last_log_id.map_or(0, |last| last.index), uuid::Uuid::new_v4());
+        (SnapshotMeta { snapshot_id, ..position }, state)
+    }
+
     pub(super) fn publish_applied(&self, index: u64) {
         self.applied.send_replace(index);
     }
@@ -107,8 +121,6 @@ impl Shared {
 pub(super) struct Machine {
     shared: Arc<Shared>,
     store: Arc<Store>,
-    last: Option<LogId>,
-    membership: Membership,
 }
 
 impl Machine {
@@ -118,10 +130,8 @@ impl Machine {
         let (meta, state) = found.unwrap_or_default();
         let index = meta.last_log_id.map_or(0, |last| last.index);
         Ok(Machine {
-            shared: Arc::new(Shared::new(state, index)),
+            shared: Arc::new(Shared { position: Mutex::new(meta), ..Shared::new(state, index) }),
             store: Arc::new(store),
-            last: meta.last_log_id,
-            membership: meta.last_membership,
         })
     }
 
@@ -136,7 +146,7 @@ impl Machine {
 
     /// The last applied log id, initially that of the loaded snapshot.
     pub(super) fn last_applied(&self) -> Option<LogId> {
-        self.last
+        self.shared.position().last_log_id
     }
 }
 
@@ -145,16 +155,13 @@ pub(super) struct Builder {
     shared: Arc<Shared>,
     store: Arc<Store>,
     state: State,
-    last: Option<LogId>,
-    membership: Membership,
+    meta: SnapshotMeta,
     held_up: Duration,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> std::result::Result<Snapshot<TypeConfig>, Stop> {
-        let id = format!("{}-{}", self.last.map_or(0, |last| last.index), uuid::Uuid::new_v4());
-        let meta = SnapshotMeta { last_log_id: self.last, last_membership: self.membership.clone(), snapshot_id: id };
-        let (store, state, of) = (Arc::clone(&self.store), std::mem::take(&mut self.state), meta.clone());
+        let (store, state, of) = (Arc::clone(&self.store), std::mem::take(&mut self.state), self.meta.clone());
         let begun = Instant::now();
         self.shared.snapshots().running = true;
         let written = off_runtime(move || store.write(&of, &state)).await;
@@ -162,7 +169,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let bytes = written.map_err(|error| stop(ErrorSubject::Snapshot(None), ErrorVerb::Write, &error))?;
         let took = begun.elapsed();
         self.shared.record_snapshot(bytes, took, self.held_up);
-        let index = self.last.map(|last| last.index);
+        let index = self.meta.last_log_id.map(|last| last.index);
         tracing::info!(index, bytes, ms = took.as_millis() as u64, "metadata snapshot written");
         match current(&self.store).await? {
             // This may be a newer snapshot that was installed meanwhile, which openraft accepts.
@@ -179,7 +186,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> std::result::Result<(Option<LogId>, Membership), Stop> {
-        Ok((self.last, self.membership.clone()))
+        let position = self.shared.position();
+        Ok((position.last_log_id, position.last_membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> std::result::Result<Vec<Outcome>, Stop>
@@ -189,35 +197,35 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let mut outcomes = Vec::new();
         for entry in entries {
-            self.last = Some(entry.log_id);
-            outcomes.push(match entry.payload {
-                EntryPayload::Blank => Outcome::Done,
-                EntryPayload::Normal(command) => {
-                    let applied = self.shared.change(|state| {
+            let applied = self.shared.change(|state| {
+                self.shared.position().last_log_id = Some(entry.log_id);
+                match entry.payload {
+                    EntryPayload::Blank => Ok(Outcome::Done),
+                    EntryPayload::Normal(command) => {
                         let outcome = apply(state, &command);
                         feature_version::readable(state).map(|()| outcome)
-                    });
-                    applied.map_err(|error| self.shared.fatal(error, ErrorSubject::StateMachine, ErrorVerb::Read))?
-                }
-                EntryPayload::Membership(membership) => {
-                    self.membership = Membership::new(Some(entry.log_id), membership);
-                    Outcome::Done
+                    }
+                    EntryPayload::Membership(membership) => {
+                        self.shared.position().last_membership = Membership::new(Some(entry.log_id), membership);
+                        Ok(Outcome::Done)
+                    }
                 }
             });
+            outcomes
+                .push(applied.map_err(|error| self.shared.fatal(error, ErrorSubject::StateMachine, ErrorVerb::Read))?);
         }
-        self.shared.publish_applied(self.last.map_or(0, |last| last.index));
+        self.shared.publish_applied(self.last_applied().map_or(0, |last| last.index));
         Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let begun = Instant::now();
-        let state = self.shared.view(State::clone);
+        let (meta, state) = self.shared.freeze();
         Builder {
             shared: Arc::clone(&self.shared),
             store: Arc::clone(&self.store),
             state,
-            last: self.last,
-            membership: self.membership.clone(),
+            meta,
             held_up: begun.elapsed(),
         }
     }
@@ -237,10 +245,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let path = snapshot.received(&self.store).await.map_err(failed)?;
         let (store, of) = (Arc::clone(&self.store), meta.clone());
         let state = off_runtime(move || store.install(&path, &of)).await.map_err(failed)?;
-        self.shared.change(|current| *current = state);
-        self.last = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        self.shared.publish_applied(self.last.map_or(0, |last| last.index));
+        self.shared.change(|current| (*current, *self.shared.position()) = (state, meta.clone()));
+        self.shared.publish_applied(meta.last_log_id.map_or(0, |last| last.index));
         Ok(())
     }
 

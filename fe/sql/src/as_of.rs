@@ -1,6 +1,7 @@
-//! Parses the time in `RESTORE DATABASE ... AS OF` and `FOR TIME AS OF`. Pure.
+//! Parses the time in `RESTORE DATABASE ... AS OF` and `FOR TIME AS OF`.
 
 use chrono::{NaiveDate, NaiveDateTime};
+use coffer_fe_meta::duration::duration_ms;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_table::zone::{ambiguity, to_utc_seconds, zone};
 
@@ -16,17 +17,28 @@ const ABBREVIATIONS: [&str; 8] = ["CST", "EST", "MST", "HST", "CET", "EET", "MET
 
 /// The last millisecond since 1970 UTC that `text` includes. A time without a fraction includes its whole second.
 pub fn parse(text: &str, session_zone: &str) -> Result<u64> {
+    parse_at(text, session_zone, coffer_stdx::time::now_ms())
+}
+
+/// Like [`parse`], where a relative time such as `-10 MINUTE` counts back from `now_ms`.
+pub fn parse_at(text: &str, session_zone: &str, now_ms: u64) -> Result<u64> {
     let invalid = |why: &str| {
         let quoted: String = text.chars().take(MAX_QUOTED_CHARS).collect();
         Error::invalid(format!("Invalid AS OF time '{quoted}': {why}"))
     };
+    if let Some(age) = text.trim().strip_prefix('-') {
+        let at_ms = duration_ms(age).ok().and_then(|age_ms| now_ms.checked_sub(age_ms));
+        return at_ms.ok_or_else(|| {
+            invalid("write a relative time as \"-10 MINUTE\", with a whole number of SECOND, MINUTE, HOUR, DAY or WEEK")
+        });
+    }
     if let Some(why) = split(text.trim()).and_then(|(_, suffix)| unclear_zone(suffix.trim(), session_zone)) {
         return Err(invalid(&why));
     }
     last_ms(text.trim(), session_zone).ok_or_else(|| {
         invalid(
             "write a time since 1970 as \"2026-11-22 16:18:12\" (session time zone), \"2026-11-22 16:18:12+08:00\", \
-             \"2026-11-22 16:18:12 America/Chicago\" or \"2026-11-22-16-18-12\" (UTC, as in SHOW SNAPSHOT)",
+             \"2026-11-22 16:18:12 America/Chicago\" or \"2026-11-22-16-18-12\" (UTC, as in SHOW SNAPSHOT), or a relative one as \"-10 MINUTE\"",
         )
     })
 }
@@ -123,6 +135,14 @@ mod tests {
         assert!(parse("2026-07-22", "CST").unwrap_err().message().contains("session's time zone 'CST' is ambiguous"));
         for text in ["2026-07-22 16:18:12 UTC", "2026-07-22 16:18:12 GMT", "2026-07-22-16-18-12"] {
             assert_eq!(timestamp_text(parse(text, "CST").unwrap()), "2026-07-22-16-18-12");
+        }
+    }
+
+    #[test]
+    fn a_relative_time_counts_back_from_now() {
+        assert_eq!(parse_at(" -10 minute", "CST", 1_000_000).unwrap(), 400_000);
+        for text in ["-1 HOUR", "10 MINUTE", "-10", "--1 SECOND", "-1.5 SECOND"] {
+            assert!(parse_at(text, "UTC", 1_000_000).is_err(), "{text}");
         }
     }
 }

@@ -51,6 +51,7 @@ mod update;
 mod verify;
 mod view;
 pub mod view_text;
+mod wait;
 mod walk;
 
 pub use compat::*;
@@ -80,6 +81,10 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
             Ok(statement)
         } else if cursor.eat_all(&["ALTER", "SYSTEM", "TRANSFER"]) {
             cluster::transfer_leader(cursor)
+        } else if cursor.eat_all(&["ADMIN", "EXPORT", "METADATA"]) {
+            Ok(AnyStatement::ExportMetadata)
+        } else if cursor.eat_all(&["ADMIN", "CONFIRM", "METADATA", "EXPORT"]) {
+            Ok(AnyStatement::ConfirmMetadataExport)
         } else if job::starts(cursor) {
             job::parse(cursor).map(AnyStatement::PauseJobs)
         } else if cursor.is("SET") {
@@ -89,7 +94,7 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
                 Statement::Backup(BackupStatement::DropSnapshot(drop)) if cursor.eat_all(&["WITHOUT", "PRUNE"]) => {
                     AnyStatement::ExpireSnapshot(drop)
                 }
-                statement => AnyStatement::Base(statement),
+                statement => wait::extract(statement, cursor)?,
             })
         }
     })

@@ -1,5 +1,5 @@
 //! A DELETE that compares columns with literals. It commits a delete predicate (`load::delete`), unless it tests a
-//! value column of a UNIQUE or PRIMARY KEY table: then it runs as a query that rewrites rows.
+//! value column: then it runs as a query that rewrites rows.
 
 mod literals;
 
@@ -13,26 +13,26 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::{Delete, Rewrite, Selection};
 
 pub(super) async fn delete(context: &Context, session: &Session, delete: Delete) -> Result<Answer> {
-    let (on_values, warning) = context.meta.view(|state| {
+    let (is_query, condition, warning) = context.meta.view(|state| {
         let schema = &state.table(&delete.table, session.database.as_deref())?.1.schema;
         let is_value = |name: &str| schema.index_of(name).is_some_and(|at| !schema.columns[at].key);
         let reads_values = delete.predicate.conditions.iter().any(|condition| is_value(&condition.column));
-        let is_query = reads_values && schema.model.replaces_rows();
+        let is_query = reads_values && (schema.model.replaces_rows() || schema.model.is_duplicate());
         let warning = literals::check(&delete, schema, is_query)?;
-        Ok::<_, Error>((is_query.then(|| literals::condition_sql(&delete, schema)), warning))
+        Ok::<_, Error>((is_query, literals::condition_sql(&delete, schema), warning))
     })?;
-    let answer = match on_values {
-        Some(condition) => {
+    let answer = match is_query {
+        true => {
             let Delete { table, partitions, .. } = delete;
             let rows = Selection { table, alias: None, partitions, joined: None, condition };
             rewrite(context, session, Rewrite::Delete(rows)).await?
         }
-        None => store_predicate(context, session, delete).await?,
+        false => store_predicate(context, session, delete, &condition).await?,
     };
     Ok(warnings::attach(answer, warning))
 }
 
-async fn store_predicate(context: &Context, session: &Session, delete: Delete) -> Result<Answer> {
+async fn store_predicate(context: &Context, session: &Session, delete: Delete, condition: &str) -> Result<Answer> {
     let (database, table, partitions, seen) = context.meta.view(|state| {
         let (database, table) = state.table(&delete.table, session.database.as_deref())?;
         delete.predicate.compile(&table.schema)?;
@@ -42,7 +42,7 @@ async fn store_predicate(context: &Context, session: &Session, delete: Delete) -
     })?;
     let label = format!("delete_{}", uuid::Uuid::new_v4().simple());
     let begin = Begin { database, table, label: label.clone(), timeout_s: 0 };
-    let (id, visible) = context.loads.delete_rows(&begin, &partitions, delete.predicate, seen).await?;
+    let (id, visible) = context.loads.delete_where(&begin, &partitions, delete.predicate, seen, condition).await?;
     // A retried statement reuses the transaction, and thus the label, of its first attempt.
     let label = context.meta.view(|state| state.transactions.get(&id).map(|one| one.label.clone())).unwrap_or(label);
     let status = if visible { "VISIBLE" } else { "COMMITTED" };

@@ -6,9 +6,9 @@ use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
     account, attachment, backup, backup_log, broker_load, cluster, cluster_recovery, copy, ddl, delete, erasure,
-    filter, global, help, history, insert, job_control, lost_tablets, names, node_config, notification, privilege,
-    query, recovery_points, recycle_bin, repository, restore, schedule, set, set_aside, settings, show, variables,
-    verify, view,
+    filter, global, help, history, insert, job_control, lost_tablets, metadata_export, names, node_config,
+    notification, privilege, query, recovery_points, recycle_bin, repository, restore, schedule, set, set_aside,
+    settings, show, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::catalog::history::Author;
@@ -73,6 +73,10 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::TransferLeader { to, .. } => {
                 cluster::frontends::transfer_leader(context, to.as_deref()).await
             }
+            // The frontend that has the client's connection does the waiting.
+            AnyStatement::Wait(statement) => execute_any(context, session, AnyStatement::Base(statement)).await,
+            AnyStatement::ExportMetadata => metadata_export::export(context),
+            AnyStatement::ConfirmMetadataExport => metadata_export::confirm(context).await,
             _ => Err(Error::bug("a statement has no executor")),
         }
     })
@@ -152,7 +156,9 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
             restore::show_restores(context, session, database.as_deref(), brief, &filter)
         }
         BackupStatement::FindSnapshots { repository, label, database } => {
-            backup::find_snapshots(context, &repository, label.as_ref(), database.as_ref()).await.map(Answer::Rows)
+            backup::find_snapshots(context, session, &repository, label.as_ref(), database.as_ref())
+                .await
+                .map(Answer::Rows)
         }
         BackupStatement::ShowSnapshot { repository, label, timestamp } => {
             backup::show_snapshots(context, session, &repository, label.as_deref(), timestamp.as_deref()).await
@@ -205,6 +211,8 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
             let trimmed = path.trim().trim_matches('/');
             match trimmed.split_once('/').unwrap_or((trimmed, "")) {
                 ("protection", database) => backup::coverage::show(context, session, database).await,
+                ("status", "") => Box::pin(backup::coverage::status(context, session)).await,
+                ("metadata_export", "") => Ok(Answer::Rows(context.meta.view(metadata_export::show))),
                 ("links", "") => Ok(Answer::Rows(Box::pin(show::links::show(context)).await)),
                 ("recovery", "") => cluster::recovery::show(context).await,
                 ("repositories", rest) => Box::pin(show::storage::show(context, session, rest)).await,

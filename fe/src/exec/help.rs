@@ -26,11 +26,14 @@ pub struct Topic {
 }
 
 impl Topic {
+    pub(super) fn syntax_lines(&self) -> std::str::Lines<'_> {
+        let syntax = self.description.split_once("\nSyntax\n").map_or("", |(_, syntax)| syntax);
+        syntax.split("\nPrivileges\n").next().unwrap_or_default().lines()
+    }
+
     /// Whether a line of the syntax section starts with the first of `words` and contains the others in order.
     fn has_syntax(&self, words: &str) -> bool {
-        let syntax = self.description.split_once("\nSyntax\n").map_or("", |(_, syntax)| syntax);
-        let mut lines = syntax.split("\nPrivileges\n").next().unwrap_or_default().lines();
-        lines.any(|line| {
+        self.syntax_lines().any(|line| {
             let (mut has, mut wanted) = (line.split([' ', '[', ']']), words.split_whitespace());
             has.next() == wanted.next() && wanted.all(|word| has.any(|other| other == word))
         })
@@ -53,12 +56,27 @@ fn read(text: &'static str) -> Topic {
     }
 }
 
-/// Strips code fences and heading markers for display in a terminal.
+/// Strips code fences, heading markers and links for display in a terminal.
 fn plain(markdown: &str) -> String {
     let lines = markdown.lines().filter(|line| !line.starts_with("```"));
     let text: Vec<&str> = lines.map(|line| line.trim_start_matches("## ")).collect();
-    let text = text.join("\n");
+    let text = without_links(&text.join("\n"));
     format!("{}\n", text.trim())
+}
+
+/// Turns `[text](../page.md)` into `text (docs/page.md)`. A link within the reference leaves only its text.
+fn without_links(mut markdown: &str) -> String {
+    let mut plain = String::new();
+    while let Some((before, after)) = markdown.split_once("](")
+        && let Some(((before, text), (target, after))) = before.rsplit_once('[').zip(after.split_once(')'))
+    {
+        plain.extend([before, text]);
+        if let Some(page) = target.strip_prefix("../") {
+            plain += &format!(" (docs/{page})").replace("docs/../", "");
+        }
+        markdown = after;
+    }
+    plain + markdown
 }
 
 pub fn help(wanted: &str) -> RowSet {
@@ -80,7 +98,16 @@ pub fn help(wanted: &str) -> RowSet {
         return topics(&about);
     }
     // Search the syntax sections, since COMMIT, ALTER VIEW and UNLOCK TABLES are on other statements' pages.
-    topics(&TOPICS.values().filter(|topic| topic.has_syntax(&upper)).collect::<Vec<_>>())
+    let mut found = Vec::from_iter(TOPICS.values().filter(|topic| topic.has_syntax(&upper)));
+    if found.is_empty() {
+        found.extend(TOPICS.values().filter(|topic| {
+            topic
+                .description
+                .split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+                .any(|word| word.eq_ignore_ascii_case(wanted))
+        }));
+    }
+    topics(&found)
 }
 
 fn topics(found: &[&Topic]) -> RowSet {

@@ -7,9 +7,10 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 144] = files![
+pub(super) static FILES: [&str; 145] = files![
     "admin-clean-trash",
     "admin-compact-table",
+    "admin-export-metadata",
     "admin-set-backend-config",
     "admin-set-broker-config",
     "admin-set-frontend-config",

@@ -289,6 +289,9 @@ pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnySta
     if let AnyStatement::TransferLeader { .. } = statement {
         return context.meta.view(|state| global(&state.rights(&session.who())?, &[Node]));
     }
+    if matches!(statement, AnyStatement::ExportMetadata | AnyStatement::ConfirmMetadataExport) {
+        context.meta.view(|state| global(&state.rights(&session.who())?, &[Node]))?;
+    }
     statement.as_base().map_or_else(|| need_admin(context, session), |base| check(context, session, base))
 }
 

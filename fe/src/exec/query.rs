@@ -3,7 +3,7 @@
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use crate::exec::{privilege, variables};
+use crate::exec::{privilege, suggestions, variables};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_query::{Caller, QueryStream};
 use coffer_fe_raft::Leader;
@@ -26,7 +26,8 @@ static LONG_PARSES: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(4)
 /// Parses a statement without blocking the threads that run Raft and other connections.
 pub(crate) async fn parse(text: &str) -> Result<AnyStatement> {
     let text = text.to_owned();
-    parsing(text.len(), move || coffer_fe_sql::parse_to_run(&text)).await
+    parsing(text.len(), move || coffer_fe_sql::parse_to_run(&text).map_err(|error| suggestions::add(error, &text)))
+        .await
 }
 
 /// Runs `work`, which parses `bytes` bytes of SQL, on a blocking thread.

@@ -8,8 +8,10 @@
 //!
 //! Nothing here is durable. If this frontend crashes, the leader applies a forwarded statement fully or not at all.
 //!
-//! Modules, bottom to top: `deadline`, `route` | `here`, `remote` | `connections` | this file, `service`, `hints`.
+//! Modules, bottom to top: `deadline`, `route`, `wait` | `here`, `remote` | `connections` | this file, `service`, `hints`,
+//! `backup_tables`.
 
+mod backup_tables;
 mod connections;
 mod deadline;
 mod here;
@@ -17,8 +19,11 @@ mod hints;
 mod remote;
 mod route;
 mod service;
+mod wait;
 
+pub(crate) use backup_tables::BackupTables;
 pub use hints::follow;
+pub(crate) use service::collect;
 pub use service::service;
 
 use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
@@ -61,8 +66,14 @@ pub(crate) fn run_any<'a>(
     Box::pin(async move {
         match statement {
             AnyStatement::Base(statement) => run(context, session, text, statement).await,
-            // A forwarded statement would be repeated on the new leader.
-            AnyStatement::TransferLeader { .. } => {
+            AnyStatement::Wait(inner) => {
+                context.meta.barrier().await?;
+                let work = context.meta.view(|state| wait::Work::before(state, &inner));
+                let (answer, request) = request_at_leader(context, session, text, AnyStatement::Wait(inner)).await?;
+                work.wait(&context.meta, &request, answer, &mut session.warnings).await.map(Answer::Rows)
+            }
+            // A forwarded transfer would be repeated on the new leader, and an export is too large to forward.
+            AnyStatement::TransferLeader { .. } | AnyStatement::ExportMetadata => {
                 context.meta.barrier().await?;
                 exec::execute_any(context, session, statement).await
             }
@@ -169,6 +180,16 @@ async fn check_privileges(
 }
 
 async fn at_leader(context: &Context, session: &mut Session, text: &str, statement: AnyStatement) -> Result<Answer> {
+    request_at_leader(context, session, text, statement).await.map(|(answer, _)| answer)
+}
+
+/// Also returns the request id under which the statement ran.
+async fn request_at_leader(
+    context: &Context,
+    session: &mut Session,
+    text: &str,
+    statement: AnyStatement,
+) -> Result<(Answer, String)> {
     let mut budget = WaitBudget::new();
     check_privileges(context, session, &statement, &mut budget).await?;
     let repeatable = statement.as_base().is_none_or(route::is_repeatable);
@@ -203,7 +224,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
                 if changes {
                     session.unclear = None;
                 }
-                return answer;
+                return answer.map(|answer| (answer, request.clone()));
             }
             Attempt::NotBegun(error) => {
                 budget.waited(begun.elapsed());

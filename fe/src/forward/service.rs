@@ -95,7 +95,7 @@ async fn replies((tried, left_database): (Attempt, bool)) -> Vec<Kind> {
     }
 }
 
-async fn collect(query: coffer_fe_query::QueryStream) -> Result<RowSet> {
+pub(crate) async fn collect(query: coffer_fe_query::QueryStream) -> Result<RowSet> {
     let mut set = RowSet::new(query.columns.iter().map(|column| column.name.clone()));
     let mut batches = query.into_rows();
     while let Some(batch) = batches.try_next().await? {

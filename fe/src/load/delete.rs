@@ -6,12 +6,16 @@
 
 use super::{Begin, Loads};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
-use coffer_fe_meta::command::Command;
+use coffer_fe_meta::command::{Command, Extension, Note};
+use coffer_fe_meta::feature_version;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{PartitionId, TransactionId};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
 use coffer_table::Predicate;
+
+/// How much of a condition the history keeps.
+const MAX_CONDITION_BYTES: usize = 500;
 
 impl Loads {
     /// Deletes from these partitions, skipping those that were never loaded. `seen` identifies the columns that the
@@ -23,9 +27,35 @@ impl Loads {
         predicate: Predicate,
         seen: (u32, u64),
     ) -> Result<(TransactionId, bool)> {
+        self.delete_where(begin, partitions, predicate, seen, "").await
+    }
+
+    /// Records the condition of an open DELETE or UPDATE for SHOW HISTORY.
+    pub(crate) async fn note_condition(&self, transaction: TransactionId, condition: &str) -> Result<()> {
+        let condition = condition.trim();
+        if condition.is_empty() || self.shared.meta.view(|state| state.rules < feature_version::CLAIMS) {
+            return Ok(());
+        }
+        let (start, rest) = condition.split_at(condition.floor_char_boundary(MAX_CONDITION_BYTES));
+        let text = format!("{start}{}", if rest.is_empty() { "" } else { "..." });
+        preparatory(self.shared.meta.propose(Extension::Note(Note::Condition { transaction, text }).at(now_ms())))
+            .await
+            .map(drop)
+    }
+
+    /// Like [`Loads::delete_rows`], with the predicate as SQL for the table's history.
+    pub(crate) async fn delete_where(
+        &self,
+        begin: &Begin,
+        partitions: &[PartitionId],
+        predicate: Predicate,
+        seen: (u32, u64),
+        condition: &str,
+    ) -> Result<(TransactionId, bool)> {
         // If the leader is lost after `begin` is logged, the retried statement continues with the same transaction.
         let plan = preparatory(self.begin(begin)).await?;
         let (id, table) = (TransactionId(plan.transaction_id), plan.table_id);
+        self.note_condition(id, condition).await?;
         let touched = self.shared.meta.view(|state| {
             let tables = state.databases.values().flat_map(|database| database.tables.values());
             let found = tables.filter(|known| known.id.0 == table).flat_map(|known| known.partitions.values());

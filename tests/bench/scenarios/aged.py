@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import statistics
+import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -11,7 +12,8 @@ from typing import NamedTuple
 
 from . import bill, failover, meter, report
 from .bill import Requests, Work
-from .cluster import Cluster, Site, require, timed
+from .cluster import HOST, Cluster, Site, require, timed
+from .console import Browser
 from .history.generate import CHECKS, generate, seed
 from .history.shape import (
     DAY_END_AGE,
@@ -72,6 +74,7 @@ class Measurement:
             "steady": self.steady,
             "run": lambda: self.scheduled_run("run"),
             "health": self.health,
+            "status": self.status,
             "drills": self.drills,
             "failover": self.failover,
         }
@@ -186,6 +189,20 @@ class Measurement:
                 self.storage.settle(self.cluster)
         dollars = min(self.work[name].measured().dollars() for name in names) * 60 * bill.HOURS
         report.figure("health by statement each minute, dollars a month beside the bill", f"{dollars:,.0f}")
+
+    def status(self) -> None:
+        browser, name = Browser(self.cluster), self.cluster.sql("SHOW PROC '/history'")[0]["DbName"]
+        command = [str(self.cluster.programs / "cofferctl"), "status", f"--mysql={HOST}:{self.cluster.mysql}"]
+        for visit, limit_s in (("first visit", 30), ("second visit", 2), ("third visit", 2)):
+            with self.phase(self.cluster, f"status, {visit}"):
+                begun = time.monotonic()
+                text = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+                seconds, is_complete = time.monotonic() - begun, "DATABASE" in text and "unknown" not in text.lower()
+                value = f"{seconds:.1f} s, {len(text.splitlines())} lines" + ("" if is_complete else ", incomplete")
+                report.judged(f"cofferctl status, {visit}", value, f"at most {limit_s} s", is_complete and seconds <= limit_s)
+                page, seconds = browser.load(f"/timeline?database={name}")
+                require("Any moment" in page, "the timeline shows no continuous backup")
+                report.at_most(f"timeline, {visit}", seconds, limit_s, " s")
 
     def drills(self) -> None:
         """No drill is due in the other phases. Here all are, until enough have passed."""

@@ -17,9 +17,11 @@ fn the_units_pass_systemd_analyze() -> Outcome {
     }
     let dir = tempfile::tempdir()?;
     let daemons = ["coffer-fe", "coffer-be", "coffer-broker"].map(|daemon| (daemon, daemon));
-    for (service, binary) in
-        daemons.into_iter().chain([("coffer-standby@", "cofferctl"), ("coffer-vault@", "cofferctl")])
-    {
+    for (service, binary) in daemons.into_iter().chain([
+        ("coffer-standby@", "cofferctl"),
+        ("coffer-vault@", "cofferctl"),
+        ("coffer-metadata@", "cofferctl"),
+    ]) {
         let name = format!("{service}.service");
         let text = std::fs::read_to_string(coffer_tests::crate_dir().join("../deploy/systemd").join(&name))?;
         let installed = format!("/usr/bin/{binary}");

@@ -5,10 +5,9 @@ use coffer_repo::{PartitionSummary, TableSummary};
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::ops::Range;
-
 use std::fmt::{self, Write};
 use std::marker::PhantomData;
+use std::ops::Range;
 
 /// Enough for about five million files of Doris, which lists each one.
 pub(crate) const MAX_INFO_BYTES: u64 = 512 << 20;

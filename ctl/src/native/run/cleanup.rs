@@ -6,12 +6,10 @@ use super::succession::{Older, Successors};
 use crate::native::finding::Status;
 use crate::native::format::info::printable;
 use crate::native::removal::{marker_path, remove};
-
 use crate::native::retention::{self, Candidate, Decision, Policy};
 use crate::native::source::{Head, Listing};
 use crate::native::vault::{Held, Packs, holds};
 use coffer_repo::log::Note;
-
 use coffer_stdx::{ErrorKind, Result};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -18,7 +18,6 @@ use crate::native::finding::Status;
 use crate::native::retention::Extent;
 use crate::native::source::{LOST_INFO, Source};
 use crate::native::vault::{Catalog, ReadBack, markers};
-
 use coffer_repo::Repository;
 use coffer_stdx::Result;
 use report::{Action, Entry};

@@ -4,9 +4,8 @@ use super::plan::Pick;
 use crate::native::format::info::{CATALOGS, Product, printable};
 use coffer_repo::TableSummary;
 use coffer_stdx::secret::is_secret_key;
-use coffer_store::{azure, hdfs};
-
 use coffer_store::s3::same_property;
+use coffer_store::{azure, hdfs};
 use std::collections::BTreeMap;
 
 /// Where the snapshot was written.

@@ -289,7 +289,12 @@ fn doubts(cluster: &Cluster<'_>, rivals: &[(String, String)], strays: &[Stray]) 
             format!("it has no global snapshot of that time, {unlisted}. Create accounts and schedules again"),
         ),
     };
-    let mut found = vec![change(action, "CLUSTER", cluster.id, detail)];
+    let mut found = vec![change(
+        action,
+        "CLUSTER",
+        cluster.id,
+        detail + ". No backup has notifications; run CREATE NOTIFICATION again",
+    )];
     for (name, id) in &cluster.left_behind {
         let detail = format!(
             "only the earlier cluster {id} has snapshots of it. Unless it was dropped or renamed since, repeat the statement with that cluster_id"

@@ -17,6 +17,7 @@ mod protection;
 pub(crate) mod prune_advice;
 pub mod removal;
 pub(crate) mod weakening;
+pub mod windows;
 
 pub use protection::hide_master_key;
 
@@ -82,8 +83,17 @@ pub async fn list_all(
 
 /// Like [`list_all`], with the cache of [`Labels::in_scope`].
 pub async fn list_cached(context: &Context, repository: &Repository) -> Result<(Vec<Listed>, Vec<Stray>)> {
+    list_in_scope(context, repository, &Scope::ALL).await
+}
+
+/// Like [`list_cached`], and checks only the snapshots in `scope`.
+pub async fn list_in_scope(
+    context: &Context,
+    repository: &Repository,
+    scope: &Scope,
+) -> Result<(Vec<Listed>, Vec<Stray>)> {
     let (_, labels) = open_for_listing(context, repository).await?;
-    within_more("the repository", listing_time(&labels), labels.in_scope(&Scope::ALL)).await
+    within_more("the repository", listing_time(&labels), labels.in_scope(scope)).await
 }
 
 async fn open_for_listing(context: &Context, repository: &Repository) -> Result<(coffer_repo::Repository, Labels)> {

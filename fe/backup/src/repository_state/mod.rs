@@ -1,6 +1,7 @@
 //! What this frontend keeps in memory about each repository: its last open handle, caches and counters.
 
 pub(crate) mod foreign_bases;
+pub(crate) mod windows;
 
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
@@ -39,6 +40,7 @@ pub(crate) struct RepositoryState {
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
     pub(crate) foreign_bases: ForeignBases,
+    pub(crate) windows: windows::Cache,
 }
 
 #[derive(Debug)]
@@ -73,6 +75,7 @@ impl Default for RepositoryState {
             prunes,
             expiring,
             audited: Mutex::default(),
+            windows: windows::Cache::default(),
             unindexed,
             manifest_readers: Semaphore::new(MANIFEST_READERS),
             foreign_bases,

@@ -160,6 +160,11 @@ fn repositories(state: &State, schedule: &Schedule) -> impl Iterator<Item = Repo
     [schedule.spec.repository].into_iter().chain(second.map(|found| found.id))
 }
 
+/// The repositories of the database's recent backups.
+pub fn recent_repositories(state: &State, database: &Database) -> Vec<RepositoryId> {
+    candidates(state, database).into_iter().map(|backup| backup.repository).collect()
+}
+
 /// The schedules that cover a database, paused ones included.
 pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = &'a Schedule> {
     let all = state.schedules.values().filter(|_| !state.is_transient(database));

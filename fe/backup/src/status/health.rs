@@ -95,6 +95,15 @@ impl Monitor {
         self.known(context, state).await
     }
 
+    /// The age of the oldest lookup that a report on `state` would use; `None` before the first.
+    pub fn lookup_age(&self, state: &State) -> Option<Duration> {
+        self.lookups()
+            .iter()
+            .filter(|(db, _)| state.databases.contains_key(db))
+            .map(|(_, lookup)| lookup.at.elapsed())
+            .max()
+    }
+
     fn lookups(&self) -> MutexGuard<'_, BTreeMap<DbId, Lookup>> {
         // Poisoning is harmless: entries are replaced whole.
         self.lookups.lock().unwrap_or_else(PoisonError::into_inner)

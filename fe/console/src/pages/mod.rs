@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod attach;
 pub(crate) mod backup;
 pub(crate) mod copy;
+pub(crate) mod deleted;
 pub(crate) mod job;
 pub(crate) mod jobs;
 pub(crate) mod log;

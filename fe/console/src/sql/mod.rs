@@ -1,5 +1,6 @@
 //! Builds statements from form fields. Every value is quoted, and no form carries SQL.
 
+pub(crate) mod deleted;
 pub(crate) mod moment;
 pub(crate) mod undo;
 

@@ -4,12 +4,13 @@ use super::{
     archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, job, journal,
     lost_tablets, mirror, recover, recycled_rows, restore, set_aside,
 };
+use crate::catalog::history::retention_ms;
 use crate::catalog::migration::FOR_MIGRATION;
 use crate::catalog::schedule::Failure;
-use crate::command::{Extension, LostChange, MigrationChange, Outcome, UndoChange};
+use crate::command::{Extension, LostChange, MigrationChange, Note, Outcome, UndoChange};
 use crate::error::Result;
 use crate::state::State;
-use coffer_proto::ids::JobId;
+use coffer_proto::ids::{JobId, TransactionId};
 
 pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Result<Outcome> {
     match change {
@@ -34,6 +35,8 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
         Extension::ArchiveCopy { schedule, target, db, step } => {
             archive_copy::step(state, schedule, target, *db, step, now_ms)
         }
+        Extension::Note(Note::MetadataExported) => state.resilience.exported_ms = Some(now_ms),
+        Extension::Note(Note::Condition { transaction, text }) => note_condition(state, *transaction, text),
         Extension::Evidence(change) => evidence::change(state, change, now_ms),
         Extension::Log(change) => backup_log::change(state, change, now_ms),
         Extension::SetAside(change) => set_aside::change(state, change)?,
@@ -41,6 +44,15 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
         Extension::Lost(change) => return lost(state, change, now_ms),
     }
     Ok(Outcome::Done)
+}
+
+/// A table without a history keeps no conditions.
+fn note_condition(state: &mut State, id: TransactionId, text: &str) {
+    let load = state.transactions.get(&id).filter(|load| load.state.is_open());
+    let table = load.and_then(|load| state.table_by_id(load.db, load.table));
+    if table.is_some_and(|(database, table)| retention_ms(database, table) > 0) {
+        state.history.conditions.insert(id, text.to_owned());
+    }
 }
 
 fn migration(state: &mut State, change: &MigrationChange) -> Result<Outcome> {

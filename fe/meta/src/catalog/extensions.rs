@@ -48,6 +48,9 @@ pub struct Extensions {
     /// Empty before feature version 17.
     #[serde(default, skip_serializing_if = "Migrations::is_unused")]
     pub migrations: Migrations,
+    /// When a client last stored an export of the metadata. `None` before feature version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exported_ms: Option<u64>,
 }
 
 impl Extensions {

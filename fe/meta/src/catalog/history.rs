@@ -49,6 +49,9 @@ pub struct History {
     pub(crate) journals: Map<DbId, Journal>,
     /// The authors of loads and restores that have yet to take effect, by transaction or job id.
     pub(crate) authors: Map<u64, Author>,
+    /// The conditions of the DELETE and UPDATE statements that have yet to take effect.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) conditions: Map<TransactionId, String>,
     /// For each INSERT OVERWRITE, the recycled copy of each partition. Kept as long as the transaction.
     pub(crate) recycled: Map<TransactionId, BTreeMap<PartitionId, PartitionId>>,
     /// The key column names that a recycled partition's DELETEs use, if TRUNCATE has cleared its table's `had_deletes`.
@@ -167,6 +170,9 @@ pub struct Entry {
     /// For each partition that a standby's pass has brought, the erased one that had an earlier version of its rows.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub predecessors: BTreeMap<PartitionId, PartitionId>,
+    /// The start of the condition of a DELETE or UPDATE. It may name a person, so it never leaves the metadata.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub condition: String,
 }
 
 /// What something was before a change. `None` means that it did not exist.
@@ -292,6 +298,8 @@ impl Entry {
 
     /// A measure of the entry's memory.
     pub fn weight(&self) -> u64 {
-        ENTRY_WEIGHT + self.previous.iter().map(Previous::weight).sum::<usize>() as u64
+        ENTRY_WEIGHT
+            + self.condition.len() as u64 / 50
+            + self.previous.iter().map(Previous::weight).sum::<usize>() as u64
     }
 }

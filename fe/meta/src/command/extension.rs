@@ -6,6 +6,7 @@ use super::copy::{ArchiveCopyStep, CopyEnd};
 use super::evidence::EvidenceChange;
 use super::lost_tablets::{LostChange, SetAsideChange};
 use super::migration::MigrationChange;
+use super::note::Note;
 use super::protection::GlobalRestore;
 use crate::catalog::cluster_recovery::Takeover;
 use crate::catalog::copy::{CopyProgress, CopySpec};
@@ -66,6 +67,7 @@ pub enum Extension {
     Evidence(EvidenceChange),
     SetAside(SetAsideChange),
     Migration(MigrationChange),
+    Note(Note),
 }
 
 impl Extension {

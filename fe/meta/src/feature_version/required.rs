@@ -114,7 +114,7 @@ fn extension_version(change: &Extension) -> u32 {
         Extension::Log(LogChange::Verified { .. } | LogChange::LockPolicy { .. } | LogChange::Locked { .. }) => CLAIMS,
         Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
         Extension::SetAside(_) => CLAIMS,
-        Extension::Evidence(_) => CLAIMS,
+        Extension::Evidence(_) | Extension::Note(_) => CLAIMS,
         Extension::Migration(_) => MIGRATIONS,
         Extension::CreateCopy(_)
         | Extension::CopyProgress { .. }

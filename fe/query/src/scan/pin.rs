@@ -130,7 +130,9 @@ impl Pinned {
             }
             let (database, table) = state.table(&real, current)?;
             let tables = self.databases.entry(database.name.clone()).or_default();
-            let at = |time: &String| state.table_at(database, table, as_of::parse(time, &clock.zone)?, clock.now_ms);
+            let at = |time: &String| {
+                state.table_at(database, table, as_of::parse_at(time, &clock.zone, clock.now_ms)?, clock.now_ms)
+            };
             let past = part.and_then(|part| part.as_of.as_ref()).map(at).transpose()?;
             let table = past.as_ref().unwrap_or(table);
             let mut found = PinnedTable::new(state, database.id, table, true);

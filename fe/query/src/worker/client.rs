@@ -8,7 +8,7 @@ use super::credentials::Credentials;
 use super::pool::{Lease, Pool};
 use super::process::{Process, Worker, unexpected};
 use super::protocol::{self, Action, Command, Failure, Reply, Setup};
-use crate::lookup::Snapshot;
+use crate::lookup::{Metadata, Snapshot};
 use crate::scan::source::{Batches, Health, Reports};
 use crate::{Described, QueryStream, Request};
 use arrow::array::RecordBatch;
@@ -86,6 +86,11 @@ impl Workers {
         loop {
             let lookup = match worker.reply().await? {
                 Reply::Lookup(lookup) => lookup,
+                Reply::BackupState(request) => {
+                    let shown = snapshot.backup_state(request).await.map_err(Failure::from);
+                    worker.send(&protocol::encode(&Command::Shown(shown))?).await?;
+                    continue;
+                }
                 other => return Ok(other),
             };
             let (snapshot, health) = (Arc::clone(&snapshot), Arc::clone(&self.health));

@@ -3,6 +3,7 @@
 //! A frame is a 32-bit length and that many bytes. A message is a frame of JSON; some are followed by a frame of Arrow IPC.
 
 use super::credentials::Credentials;
+use crate::backup_state::{ShownRows, StateRequest};
 use crate::lookup::Lookup;
 use crate::scan::pin::Pinned;
 use crate::scan::source::Reports;
@@ -47,6 +48,8 @@ pub(super) enum Command {
     Run(Action, Request),
     /// Answers [`Reply::Lookup`].
     Resolved(Result<(Pinned, Reports), Failure>),
+    /// Answers [`Reply::BackupState`].
+    Shown(Result<ShownRows, Failure>),
     /// Leave this many bytes of the DataFusion memory pool unused, because other workers need the memory.
     Withhold(usize),
 }
@@ -56,6 +59,7 @@ pub(super) enum Command {
 pub(super) enum Reply {
     Ready,
     Lookup(Lookup),
+    BackupState(StateRequest),
     /// Planning is done; these are the column names. An empty batch with the schema follows.
     Planned(Vec<String>),
     /// The next frame holds a batch of rows as Arrow IPC.

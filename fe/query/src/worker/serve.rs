@@ -5,6 +5,7 @@
 
 use super::batches::{self, Encoder};
 use super::protocol::{self, Action, Command, MAX_COMMAND_BYTES, Reply, Setup, read_frame, write_frame};
+use crate::backup_state::{ShownRows, StateRequest};
 use crate::lookup::{Lookup, Metadata};
 use crate::scan::pin::Pinned;
 use crate::scan::source::{Flight, RelayedReports};
@@ -31,7 +32,7 @@ pub fn run_worker(version: &'static str) -> Result<()> {
         coffer_stdx::telemetry::start(&setup.log);
         set_resource_limits(setup.memory_bytes);
         setup.credentials.install()?;
-        let (sender, commands) = mpsc::channel(1);
+        let (sender, commands) = mpsc::channel(2);
         let frontend =
             Arc::new(Frontend { output: Mutex::new(output), commands: Mutex::new(commands), reports: Arc::default() });
         let source = Arc::new(Flight::new(Arc::clone(&frontend.reports) as _));
@@ -124,7 +125,14 @@ impl Frontend {
     }
 
     async fn receive(&self) -> Option<Command> {
-        self.commands.lock().await.recv().await
+        let mut commands = self.commands.lock().await;
+        loop {
+            match commands.recv().await? {
+                // The scan that asked was abandoned, because another part of its plan failed.
+                Command::Shown(_) => {}
+                command => return Some(command),
+            }
+        }
     }
 }
 
@@ -136,6 +144,14 @@ impl Metadata for Frontend {
         let (pinned, reports) = resolved?;
         self.reports.add(reports);
         Ok(pinned)
+    }
+
+    async fn backup_state(&self, request: StateRequest) -> Result<ShownRows> {
+        // Scans are planned concurrently, so the lock pairs each request with its answer.
+        let mut commands = self.commands.lock().await;
+        self.send(&Reply::BackupState(request), None).await?;
+        let Some(Command::Shown(rows)) = commands.recv().await else { return Err(unexpected()) };
+        Ok(rows?)
     }
 }
 

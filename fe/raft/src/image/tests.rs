@@ -557,7 +557,9 @@ fn a_removed_or_reordered_section_is_detected() {
     }
 }
 
+mod export;
 mod migrations;
+mod notes;
 mod rules_13;
 mod rules_14;
 mod rules_15;

@@ -1,10 +1,8 @@
 //! The open statement type, to which new statements are added.
 
-use super::Properties;
-use super::Statement;
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
-use super::{DropSnapshot, Recover, RestoreLostTablets, SetAsideScope, TablePartitions};
+use super::{DropSnapshot, Properties, Recover, RestoreLostTablets, SetAsideScope, Statement, TablePartitions};
 
 /// Every statement that the frontend runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -61,6 +59,12 @@ pub enum AnyStatement {
     TransferLeader {
         to: Option<String>,
     },
+    /// A statement that starts jobs and had the property `"wait" = "true"`, which has been removed.
+    Wait(Statement),
+    /// ADMIN EXPORT METADATA
+    ExportMetadata,
+    /// ADMIN CONFIRM METADATA EXPORT
+    ConfirmMetadataExport,
 }
 
 impl AnyStatement {
@@ -81,6 +85,9 @@ impl AnyStatement {
             | AnyStatement::RecoverSetAside { .. }
             | AnyStatement::DismissSetAside(_)
             | AnyStatement::SwapPartition(_)
+            | AnyStatement::Wait(_)
+            | AnyStatement::ExportMetadata
+            | AnyStatement::ConfirmMetadataExport
             | AnyStatement::ExpireSnapshot(_)
             | AnyStatement::TransferLeader { .. }
             | AnyStatement::DismissMisdated { .. } => false,

@@ -1,10 +1,11 @@
-//! SHOW PROC "/protection": each database's newest backup, checked against the repository that should hold it.
+//! SHOW PROC "/protection" and "/status": each database's newest backup, checked against the repository that should hold it.
 
 use super::show::time;
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::privilege;
 use crate::exec::session::Session;
+use coffer_fe_backup::repository::windows;
 use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
@@ -14,7 +15,17 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
-use std::collections::BTreeMap;
+use coffer_proto::ids::DbId;
+use futures::FutureExt;
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long `/status` waits for the repositories if it has an earlier result, and if it has none.
+const PATIENCE: Duration = Duration::from_millis(700);
+const FIRST_PATIENCE: Duration = Duration::from_secs(25);
+/// An older check of the newest backups counts as none.
+const MAX_CACHED_AGE: Duration = Duration::from_secs(600);
 
 const COLUMNS: [&str; 31] = [
     "DbName",
@@ -58,8 +69,46 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &s
         "" => monitor.fresh(&backup, &state).await,
         _ => monitor.fresh_of(&backup, &state, state.database(name)?).await,
     };
+    Ok(Answer::Rows(rows(context, &state, &health)))
+}
+
+/// Like [`show`], from what the leader has cached, with its age and each database's recovery window.
+pub(in crate::exec) async fn status(context: &Context, session: &Session) -> Result<Answer> {
+    privilege::need_admin(context, session)?;
+    let (state, monitor, backup) = (&context.meta.view(State::clone), context.jobs.monitor(), &context.backup());
+    let used = BTreeSet::from_iter(state.databases.values().flat_map(|db| coverage::recent_repositories(state, db)));
+    let listings = used.iter().filter_map(|id| state.repositories.get(id)).map(|one| {
+        windows::recent(backup, one, PATIENCE, FIRST_PATIENCE).map(|found| (one.name.clone(), found)).boxed()
+    });
+    let (listings, is_recent) =
+        (join_all(Vec::from_iter(listings)), monitor.lookup_age(state).is_some_and(|age| age < MAX_CACHED_AGE));
+    let (health, listings) = futures::join!(
+        monitor.current_within(backup, state, if is_recent { PATIENCE } else { FIRST_PATIENCE }),
+        listings
+    );
+    let (mut set, listings) = (rows(context, state, &health), BTreeMap::from_iter(listings));
+    let ids = BTreeMap::from_iter(state.databases.values().map(|db| (&db.name, db.id)));
+    let check_age = monitor.lookup_age(state).map(|age| age.as_secs().to_string());
+    set.columns.extend(["CheckAge", "OldestPoint", "ContinuousSince", "WindowAge", "WindowError"].map(str::to_owned));
+    for row in &mut set.rows {
+        let cell = |name| row[COLUMNS.iter().position(|column| *column == name)?].as_ref();
+        let listing = cell("ArchiveRepository").or(cell("Repository")).and_then(|name| listings.get(name)?.as_ref());
+        let window = listing.and_then(|one| one.by_database.as_ref().ok()?.get(ids.get(cell("DbName")?)?));
+        let added = [
+            check_age.clone(),
+            window.and_then(|one| time(one.oldest_ms)),
+            cell("ArchiveRepository").and(window).and_then(|one| time(one.continuous_ms?)),
+            listing.map(|one| one.read_at.elapsed().as_secs().to_string()),
+            listing.and_then(|one| Some(one.by_database.as_ref().err()?.to_string())),
+        ];
+        row.extend(added);
+    }
+    Ok(Answer::Rows(set))
+}
+
+fn rows(context: &Context, state: &State, health: &BTreeMap<DbId, Health>) -> RowSet {
     let mut rows: Vec<_> =
-        state.databases.values().filter_map(|db| Some(row(context, &state, db, health.get(&db.id)?))).collect();
+        state.databases.values().filter_map(|db| Some(row(context, state, db, health.get(&db.id)?))).collect();
     rows.sort();
     let mut set = RowSet::new(COLUMNS);
     let mut first_with = BTreeMap::new();
@@ -69,7 +118,7 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &s
         cells.push(first.filter(|first| Some(first) != cells[0].as_ref()));
         set.rows.push(cells);
     }
-    Ok(Answer::Rows(set))
+    set
 }
 
 /// The status, all cells but the last, and the signature of the problems.

@@ -7,12 +7,13 @@ use crate::exec::session::Session;
 use crate::exec::variables::CACHED_SNAPSHOTS;
 use coffer_fe_backup::repository::details::details_json;
 use coffer_fe_backup::repository::directory::Directory;
-use coffer_fe_backup::repository::{list_all, list_cached};
+use coffer_fe_backup::repository::{list_all, list_cached, list_in_scope};
 use coffer_fe_backup::schedule::retention;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_fe_sql::ast::RowCondition;
+use coffer_fe_sql::ast::{RowCondition, RowOperator};
 use coffer_proto::messages::NO_INFO_FILE;
+use coffer_repo::view::Scope;
 use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray};
 use std::collections::BTreeMap;
 
@@ -87,12 +88,18 @@ async fn stored_rows(
 /// The rows of the snapshots that match both conditions. A damaged snapshot whose database is unknown matches any.
 pub(in crate::exec) async fn find(
     context: &Context,
+    session: &Session,
     repository: &str,
     label: Option<&RowCondition>,
     database: Option<&RowCondition>,
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
-    let (_, found) = list_all(&context.backup(), &repository).await?;
+    let found = match database
+        .filter(|one| one.operator == RowOperator::Equal && session.variables.contains_key(CACHED_SNAPSHOTS))
+    {
+        Some(only) => list_in_scope(&context.backup(), &repository, &Scope::databases([only.value.as_str()])).await?,
+        None => list_all(&context.backup(), &repository).await?.1,
+    };
     Ok(with_reasons(context, list_with_unreadable(matching(found, label, database))))
 }
 

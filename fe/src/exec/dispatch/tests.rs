@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
 /// One for each variant, in their order. Only an executor can find out that `missing` does not exist.
-const STATEMENTS: [&str; 14] = [
+const STATEMENTS: [&str; 17] = [
     "DROP DATABASE missing",
     "SHOW RECOVERY POINTS ON missing",
     "PAUSE COPY ON missing",
@@ -28,6 +28,9 @@ const STATEMENTS: [&str; 14] = [
     "DISMISS MISDATED MARKERS ON missing",
     "DROP SNAPSHOT s ON missing WITHOUT PRUNE",
     "ALTER SYSTEM TRANSFER LEADER TO 'missing:1'",
+    "RUN BACKUP SCHEDULE missing PROPERTIES ('wait' = 'true')",
+    "ADMIN EXPORT METADATA",
+    "ADMIN CONFIRM METADATA EXPORT",
 ];
 
 fn leading_name(text: &str) -> String {
@@ -58,8 +61,11 @@ async fn every_kind_of_statement_reaches_an_executor() {
     for sql in STATEMENTS {
         let statement = coffer_fe_sql::parse_to_run(sql).unwrap();
         reached.push(leading_name(&format!("{statement:?}")));
-        let error = execute_any(&context, &mut Session::new(1, "root", "127.0.0.1"), statement).await.err().unwrap();
-        assert!(error.message().contains("missing"), "{sql}: {error}");
+        let error = execute_any(&context, &mut Session::new(1, "root", "127.0.0.1"), statement).await.err();
+        assert!(
+            error.as_ref().map_or(!sql.contains("missing"), |error| error.message().contains("missing")),
+            "{sql}: {error:?}"
+        );
     }
     assert_eq!(reached, declared_variants());
 }

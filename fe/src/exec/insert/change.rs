@@ -42,27 +42,31 @@ impl<'a> Change<'a> {
     }
 
     /// A change whose effect is known only after `write` has sent all rows.
-    fn streamed<F: Future<Output = Result<Effect>> + Send + 'a>(write: impl FnOnce(Output) -> F) -> Change<'a> {
+    pub(super) fn streamed<F: Future<Output = Result<Effect>> + Send + 'a>(
+        write: impl FnOnce(Output) -> F,
+    ) -> Change<'a> {
         let (sender, receiver) = mpsc::channel(1);
         Change { rows: ReceiverStream::new(receiver).map(Ok).boxed(), effect: write(Output(sender)).boxed() }
     }
 }
 
 /// Takes the rows to load.
-struct Output(mpsc::Sender<RecordBatch>);
+pub(super) struct Output(mpsc::Sender<RecordBatch>);
 
 impl Output {
-    async fn send(&self, rows: RecordBatch) -> Result<()> {
+    pub(super) async fn send(&self, rows: RecordBatch) -> Result<()> {
         self.0.send(rows).await.map_err(|_| Error::bug("the load ended before it had all rows"))
     }
 }
 
-/// Refuses UPDATE and row-level DELETE unless the table's key identifies a single row.
+/// Refuses UPDATE unless the table's key identifies a single row, and row-level DELETE in an AGGREGATE KEY table.
 pub(super) fn check_model(table: &Table, statement: &Rewrite) -> Result<()> {
-    let (what, instead) = match statement {
-        Rewrite::Update { .. } => ("UPDATE", "use INSERT OVERWRITE ... SELECT"),
+    let (what, also, instead) = match statement {
+        Rewrite::Delete(_) if table.schema.model.is_duplicate() => return Ok(()),
+        Rewrite::Update { .. } => ("UPDATE", "", "use INSERT OVERWRITE ... SELECT"),
         Rewrite::Delete(_) => (
             "this DELETE",
+            "DUPLICATE KEY, ",
             "compare key columns with values and join the comparisons by AND, or use INSERT OVERWRITE ... SELECT",
         ),
         Rewrite::Overwrite { .. } | Rewrite::CreateAs { .. } => return Ok(()),
@@ -71,7 +75,7 @@ pub(super) fn check_model(table: &Table, statement: &Rewrite) -> Result<()> {
         return Ok(());
     }
     Err(Error::not_supported(format!(
-        "{what} is not supported on the {} KEY table '{}', only on UNIQUE KEY and PRIMARY KEY tables: {instead}",
+        "{what} is not supported on the {} KEY table '{}', only on {also}UNIQUE KEY and PRIMARY KEY tables: {instead}",
         table.schema.model, table.name
     )))
 }

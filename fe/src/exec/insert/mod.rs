@@ -13,6 +13,7 @@ mod change;
 mod constructors;
 mod convert;
 mod create_as;
+mod duplicates;
 mod keys;
 mod literals;
 mod queries;

@@ -59,6 +59,21 @@ impl<'a> Target<'a> {
         )
     }
 
+    /// The query for all columns of the rows for which the condition is true, or else of the others. It yields each row once.
+    pub(super) fn whole_rows(self, rows: &Selection, are_selected: bool) -> String {
+        let condition = match &rows.joined {
+            Some(tables) => format!("EXISTS (SELECT 1 FROM {tables}\n WHERE ({}\n))", rows.condition),
+            None => rows.condition.clone(),
+        };
+        let condition = if are_selected { condition } else { format!("({condition}\n) IS NOT TRUE") };
+        let columns = numbered(self.table.schema.columns.iter().map(|column| self.column(rows, column)));
+        format!("SELECT {columns} {}", self.selected(&Selection { joined: None, condition, ..rows.clone() }))
+    }
+
+    pub(super) fn count(self, partitions: &[String]) -> String {
+        format!("SELECT count(*) FROM {}", self.name(partitions))
+    }
+
     /// The query for the selected rows with their new values.
     pub(super) fn updated(self, rows: &Selection, assignments: &[Assignment]) -> Result<Query> {
         let schema = &self.table.schema;

@@ -4,7 +4,7 @@ use super::change::{self, Change};
 use super::create_as::create_as;
 use super::queries::Target;
 use super::send::Failures;
-use super::{Committed, Guard, Source, load, new_label, timeout_s, warnings};
+use super::{Committed, Guard, Source, duplicates, load, new_label, timeout_s, warnings};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::ddl::{chosen_partitions, recycling_warning, table_not_view};
@@ -83,10 +83,14 @@ async fn run(
     recycles: bool,
     failures: &mut Failures,
 ) -> Result<Committed> {
+    if let Rewrite::Update { rows, .. } | Rewrite::Delete(rows) = statement {
+        context.loads.note_condition(TransactionId(plan.transaction_id), &rows.condition).await?;
+    }
     let table = context.loads.table_of(TransactionId(plan.transaction_id))?;
     let target = Target { database, table: &table };
     let change = match statement {
         Rewrite::Update { rows, assignments } => change::update(context, source, target, rows, assignments).await?,
+        Rewrite::Delete(rows) if table.schema.model.is_duplicate() => duplicates::delete(source, target, rows).await?,
         Rewrite::Delete(rows) => change::delete(context, source, target, rows).await?,
         Rewrite::Overwrite { insert, scope } => overwrite(source, &table, insert, scope, &mut plan).await?,
         Rewrite::CreateAs { .. } => return Err(Error::bug("CREATE TABLE AS SELECT rewrites no table")),

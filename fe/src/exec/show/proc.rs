@@ -16,7 +16,7 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const ROOT_ENTRIES: [&str; 17] = [
+const ROOT_ENTRIES: [&str; 19] = [
     "attachments",
     "backends",
     "brokers",
@@ -28,12 +28,14 @@ const ROOT_ENTRIES: [&str; 17] = [
     "history",
     "jobs",
     "links",
+    "metadata_export",
     "protection",
     "recovery",
     "recycle_bin",
     "repositories",
     "standbys",
     "statistic",
+    "status",
 ];
 
 pub(super) fn no_path(path: &str) -> Error {

@@ -53,9 +53,15 @@ fn kind<'a>(entry: &'a Entry, names: &BTreeMap<TableId, &str>) -> &'a str {
     }
 }
 
+/// An archive or another table's longer history may keep an entry in the journal.
+fn has_expired(state: &State, database: &Database, entry: &Entry) -> bool {
+    let Some(Previous::Version { table, .. }) = entry.previous.first() else { return true };
+    entry.at_ms < state.window_start_ms(database.id, *table, coffer_stdx::time::now_ms())
+}
+
 /// Newest first. `Tables` has the names from before the statement, which a restore to that moment needs.
 fn statements(state: &State, database: &Database) -> RowSet {
-    let mut set = RowSet::new(["Time", "Kind", "Tables", "User", "Before"]);
+    let mut set = RowSet::new(["Time", "Kind", "Tables", "User", "Before", "Condition"]);
     let views = database.views.values().map(|view| (view.id, view.name.as_str()));
     let mut names: BTreeMap<TableId, &str> =
         database.tables.values().map(|table| (table.id, table.name.as_str())).chain(views).collect();
@@ -82,6 +88,7 @@ fn statements(state: &State, database: &Database) -> RowSet {
                 Vec::from_iter(changed).join(","),
                 entry.author.user.clone(),
                 exact_time(entry.at_ms.saturating_sub(1)),
+                if has_expired(state, database, entry) { String::new() } else { entry.condition.clone() },
             ]);
         }
         if set.rows.len() == MAX_STATEMENTS {
@@ -93,8 +100,10 @@ fn statements(state: &State, database: &Database) -> RowSet {
 
 /// One row for each live table and view, and for each name that a table had after `at_ms` and none has now.
 async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64) -> Result<RowSet> {
-    let mut set = RowSet::new(["Table", "Type", "Changed", "RowsThen", "RowsNow", "LacksPartition", "Message"]);
+    let mut set =
+        RowSet::new(["Table", "Type", "Changed", "RowsThen", "RowsNow", "LacksPartition", "Message", "LaterCommits"]);
     for one in past_rows::compare(&context.backup(), state, database, at_ms).await {
+        let table = database.table(&one.table).filter(|_| one.has_changed.is_ok());
         set.rows.push(vec![
             Some(one.table),
             Some("TABLE".to_owned()),
@@ -103,6 +112,7 @@ async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64)
             one.rows_now.map(|rows| rows.to_string()),
             Some(one.lacks_partition.to_string()),
             one.has_changed.err().map(|error| error.message().to_owned()),
+            table.map(|table| state.commits_after(database.id, table.id, at_ms, |_| true).to_string()),
         ]);
     }
     let later = newest_first(state, database).take_while(|entry| entry.at_ms > at_ms).flat_map(|entry| &entry.previous);
@@ -113,7 +123,7 @@ async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64)
     let gone = BTreeSet::from_iter(gone).into_iter().map(|name| (name, "GONE", "was dropped or renamed"));
     for (name, kind, why) in database.views.values().map(|view| (&view.name, "VIEW", "is a view")).chain(gone) {
         let message = format!("'{name}' has no history, because it {why}");
-        set.rows.push(vec![Some(name.clone()), Some(kind.to_owned()), None, None, None, None, Some(message)]);
+        set.rows.push(vec![Some(name.clone()), Some(kind.to_owned()), None, None, None, None, Some(message), None]);
     }
     set.rows.sort();
     Ok(set)

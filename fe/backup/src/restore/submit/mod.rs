@@ -7,6 +7,7 @@ mod compat;
 pub mod donors;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod later_commits;
 mod leftovers;
 pub(crate) mod load;
 mod mirror;

@@ -1,6 +1,7 @@
 //! Plans a restore against the catalog and the backends.
 
 use super::donors::{Donors, cluster_hash};
+use super::later_commits::InPlace;
 use super::load::{Loaded, load};
 use super::mirror::Difference;
 use super::properties::Options;
@@ -119,6 +120,7 @@ impl Loaded<'_> {
         let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery };
         let Planned { mut targets, mut views, mut after } =
             planned(&catalog, replaced, &wanted, targets, &options, &mut warnings)?;
+        warnings.extend(InPlace::of(&catalog, database, &info, &options).warning(&selected, &targets));
         let pass = difference.map(|found| found.into_pass(database, &mut targets, &mut views, &mut after));
         after.transfer = transfer.map(|plan| TransferPlan {
             readers: listing.map(|listing| readers::choose(&targets, &listing, &donors)).unwrap_or_default(),

@@ -45,7 +45,7 @@ async fn decide(visit: &Visit) -> Result<Response> {
         REPOSITORY => {
             let statement = moment.restore(&tables, place);
             let plan = visit.execute(&format!("EXPLAIN {statement}")).await?.table;
-            (vec![statement], plan, "Submitted", "/jobs".to_owned())
+            (vec![statement], plan, "Submitted", url("/jobs", &[("database", &database)]))
         }
         _ => {
             return Err(Error::invalid(
@@ -124,6 +124,9 @@ async fn plan_of_history(visit: &Visit, moment: &Moment<'_>, tables: &[&str], pl
             }
             _ => ("CREATE", format!("{count} rows of then, without the table's key and partitions")),
         };
+        if let Some(commits) = row.number("LaterCommits").filter(|_| place == Place::Replace) {
+            add(["WARNING", "", "", &format!("This removes the later commits to '{table}', {commits} so far")]);
+        }
         add([action, "TABLE", &target, &detail]);
     }
     Ok(Table::new(["Action", "Type", "Table", "Detail"].map(str::to_owned).to_vec(), rows))

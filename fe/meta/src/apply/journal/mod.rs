@@ -118,6 +118,7 @@ fn new_entry(author: Author) -> Entry {
         tablets: 0,
         previous: Vec::new(),
         predecessors: BTreeMap::new(),
+        condition: String::new(),
     }
 }
 
@@ -136,6 +137,7 @@ fn entry_of_work(state: &mut State, id: u64) -> Entry {
         state.transactions.get(&TransactionId(id))
     {
         (entry.label, entry.rows) = (label.clone(), *rows);
+        entry.condition = state.history.conditions.remove(&TransactionId(id)).unwrap_or_default();
     } else {
         return entry;
     }
@@ -228,6 +230,7 @@ fn trim_all(state: &mut State) {
     let State { history, transactions, restores, bin, .. } = state;
     history.delete_keys.retain(|id, _| bin.contains_key(&id.0));
     history.recycled.retain(|id, _| transactions.contains_key(id));
+    history.conditions.retain(|id, _| transactions.get(id).is_some_and(|load| !load.state.is_over()));
     history.authors.retain(|id, _| {
         transactions.get(&TransactionId(*id)).is_some_and(|load| !load.state.is_over())
             || restores.get(&JobId(*id)).is_some_and(|job| !job.state.is_over())

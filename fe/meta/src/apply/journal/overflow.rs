@@ -39,7 +39,8 @@ fn shorten_heaviest(journal: &mut Journal, limit: u64, counts: fn(&Previous) -> 
         for (table, previous) in
             entry.previous.iter().filter(|one| counts(one)).filter_map(|one| Some((one.table()?, one)))
         {
-            *weights.entry(table).or_insert(ENTRY_WEIGHT) += previous.weight() as u64;
+            *weights.entry(table).or_insert(ENTRY_WEIGHT + entry.condition.len() as u64 / 50) +=
+                previous.weight() as u64;
         }
         for (table, weight) in weights {
             changes.entry(table).or_default().push_back((entry.at_ms, weight));

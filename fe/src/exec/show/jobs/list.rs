@@ -78,6 +78,7 @@ impl<'a> Filter<'a> {
                 ("kind", value) => filter.kinds = choose(&KINDS, value)?,
                 ("activity", value) => filter.activities = choose(&ACTIVITIES, value)?,
                 ("offset", value) => filter.offset = value.parse().map_err(not_a_number)?,
+                ("limit", "all") => filter.limit = usize::MAX,
                 ("limit", value) => filter.limit = value.parse().map_err(not_a_number)?,
                 _ => {
                     return Err(invalid(
@@ -85,7 +86,7 @@ impl<'a> Filter<'a> {
                     ));
                 }
             }
-            if filter.limit > MAX_ROWS {
+            if (MAX_ROWS + 1..usize::MAX).contains(&filter.limit) {
                 return Err(invalid(&format!("the limit is at most {MAX_ROWS}; use offset= for more")));
             }
         }

@@ -1,0 +1,170 @@
+//! What `status` shows, and its JSON form. Pure.
+
+use crate::doctor::finding::{Finding, Level, worst};
+use crate::sql::Row;
+use serde::Serialize;
+use std::collections::BTreeSet;
+
+/// The leader answers with an older check only if the repositories are too slow for a new one.
+const MAX_CHECK_AGE_S: u64 = 660;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    pub(super) level: Level,
+    pub(super) verdict: String,
+    /// The most serious first.
+    pub(super) problems: Vec<Finding>,
+    /// The most urgent first.
+    pub(super) databases: Vec<Database>,
+    pub(super) jobs: Vec<Job>,
+    /// When the leader last looked up the newest backups in the repositories, and when it listed the windows.
+    pub(super) check_age_seconds: Option<u64>,
+    pub(super) window_age_seconds: Option<u64>,
+}
+
+/// Times are in UTC.
+#[derive(Debug, Serialize)]
+pub(super) struct Database {
+    pub(super) name: String,
+    pub(super) verdict: String,
+    pub(super) oldest_point: Option<String>,
+    pub(super) continuous_since: Option<String>,
+    pub(super) last_backup: Option<String>,
+    pub(super) archive_repository: Option<String>,
+    pub(super) loss_seconds: Option<u64>,
+    pub(super) leaves_rows_out: bool,
+    pub(super) copy_status: Option<String>,
+    pub(super) copy_lag_seconds: Option<u64>,
+    pub(super) last_drill: Option<String>,
+    pub(super) drill_status: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Job {
+    pub(super) id: u64,
+    pub(super) kind: String,
+    pub(super) database: Option<String>,
+    pub(super) repository: String,
+    pub(super) activity: String,
+    pub(super) state: String,
+    pub(super) bytes_done: Option<u64>,
+    pub(super) bytes_total: Option<u64>,
+    pub(super) time_left: Option<String>,
+}
+
+fn cell(row: &Row, column: &str) -> Option<String> {
+    Some(row.get(column)).filter(|text| !matches!(*text, "" | "NULL")).map(str::to_owned)
+}
+
+impl Database {
+    fn of(row: &Row) -> Database {
+        Database {
+            name: row.get("DbName").to_owned(),
+            verdict: cell(row, "Verdict").unwrap_or_else(|| row.get("Status").to_owned()),
+            oldest_point: cell(row, "OldestPoint"),
+            continuous_since: cell(row, "ContinuousSince"),
+            last_backup: cell(row, "LastBackup"),
+            archive_repository: cell(row, "ArchiveRepository"),
+            loss_seconds: row.number("LossSeconds").ok(),
+            leaves_rows_out: row.get("LeavesRowsOut") == "true",
+            copy_status: cell(row, "CopyStatus"),
+            copy_lag_seconds: row.number("CopyLag").ok(),
+            last_drill: cell(row, "LastDrill"),
+            drill_status: cell(row, "DrillStatus"),
+        }
+    }
+
+    /// `None` if there is nothing to protect here. A leader of an earlier release gives no verdict, so its "OK" is in doubt.
+    pub(super) fn level(&self) -> Option<Level> {
+        match self.verdict.as_str() {
+            "EMPTY" | "MOVED" => None,
+            "SAFE" => Some(Level::Ok),
+            "AT_RISK" | "UNPROTECTED" => Some(Level::Problem),
+            _ => Some(Level::Warning),
+        }
+    }
+}
+
+impl Job {
+    fn of(row: &Row) -> Job {
+        let [kind, repository, activity, state] =
+            ["Kind", "Repository", "Activity", "State"].map(|column| row.get(column).to_owned());
+        let [id, bytes_done, bytes_total] = ["JobId", "BytesDone", "BytesTotal"].map(|column| row.number(column).ok());
+        Job {
+            id: id.unwrap_or(0),
+            kind,
+            database: cell(row, "DbName"),
+            repository,
+            activity,
+            state,
+            bytes_done,
+            bytes_total,
+            time_left: cell(row, "TimeLeft"),
+        }
+    }
+}
+
+impl Report {
+    pub(super) fn unknown(cause: Finding) -> Report {
+        Report {
+            verdict: "Unknown, because the cluster cannot be asked.".to_owned(),
+            ..Report::new(&[], &[], &[], vec![cause])
+        }
+    }
+
+    pub(super) fn new(rows: &[Row], jobs: &[Row], standbys: &[Row], mut problems: Vec<Finding>) -> Report {
+        let [check_age_seconds, window_age_seconds] =
+            ["CheckAge", "WindowAge"].map(|column| rows.iter().filter_map(|row| row.number(column).ok()).max());
+        let mut doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| cell(row, "WindowError")));
+        doubts.extend(
+            check_age_seconds
+                .filter(|age| *age > MAX_CHECK_AGE_S)
+                .map(|age| format!("the last complete check is {age} s old")),
+        );
+        problems.extend(
+            doubts.into_iter().map(|text| Finding::warning("backups", "repositories", text, "see SHOW REPOSITORIES")),
+        );
+        for job in jobs.iter().filter(|job| job.get("Activity") == "STALLED") {
+            let about = format!("{} job {}", job.get("Kind"), job.get("JobId"));
+            problems.push(Finding::problem(
+                "jobs",
+                &about,
+                job.get("Cause"),
+                "remove the cause and the job continues, or cancel it",
+            ));
+        }
+        for standby in standbys.iter().filter(|standby| standby.get("Status") == "BEHIND") {
+            let (about, found) =
+                (format!("standby {}", standby.get("DbName")), format!("{} s behind", standby.get("LagSeconds")));
+            problems.push(Finding::warning(
+                "backups",
+                &about,
+                found,
+                "check that cofferctl migrate --follow is running",
+            ));
+        }
+        problems.retain(|finding| finding.level > Level::Ok);
+        problems.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        let mut databases = Vec::from_iter(rows.iter().map(Database::of));
+        databases.sort_by_key(|one| std::cmp::Reverse((one.level(), one.loss_seconds.unwrap_or(u64::MAX) / 60)));
+        let levels = Vec::from_iter(databases.iter().filter_map(Database::level));
+        let level = levels.iter().copied().fold(worst(&problems), Level::max);
+        let (total, count) = (levels.len(), |wanted| levels.iter().filter(|level| **level == wanted).count());
+        let verdict = match (count(Level::Problem), count(Level::Warning)) {
+            (bad @ 1.., _) => format!("No. At risk: {bad} of {total} database(s)."),
+            (_, doubtful @ 1..) => format!("Check {doubtful} of {total} database(s)."),
+            _ if level > Level::Ok => "Something needs attention.".to_owned(),
+            _ if total == 0 => "There are no tables to back up yet.".to_owned(),
+            _ => format!("Yes. {total} database(s) have a current backup with no known damage."),
+        };
+        Report {
+            level,
+            verdict,
+            problems,
+            databases,
+            jobs: jobs.iter().map(Job::of).collect(),
+            check_age_seconds,
+            window_age_seconds,
+        }
+    }
+}

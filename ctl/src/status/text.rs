@@ -1,0 +1,178 @@
+//! Lays out a report in 100 columns, and in 24 lines if it has no problems. Pure.
+
+use super::report::{Database, Job, Report};
+use crate::doctor::finding::{Finding, Level};
+use crate::repository::size;
+use crate::screen;
+
+const WIDTH: usize = 100;
+const MAX_PROBLEMS: usize = 5;
+const MAX_PROBLEM_CHARS: usize = 350;
+const MAX_DATABASES: usize = 10;
+const MAX_JOBS: usize = 4;
+
+pub(super) fn render(report: &Report, shows_all: bool, colours: bool) -> String {
+    let most = |limit| if shows_all { usize::MAX } else { limit };
+    let more = |count: usize, limit, noun: &str| {
+        (count > most(limit)).then(|| format!("and {} more {noun}; --all lists them", count - limit))
+    };
+    let colour = match report.level {
+        Level::Ok => "32",
+        Level::Warning => "33",
+        Level::Problem => "31",
+    };
+    let mut lines = vec![format!("Is my data safe? {}", screen::coloured(&report.verdict, colour, colours))];
+    lines.extend((!report.problems.is_empty()).then(String::new));
+    lines.extend(report.problems.iter().take(most(MAX_PROBLEMS)).flat_map(|one| problem(one, most(MAX_PROBLEM_CHARS))));
+    lines.extend(more(report.problems.len(), MAX_PROBLEMS, "problem(s)"));
+    if !report.databases.is_empty() {
+        let header = ["DATABASE", "VERDICT", "OLDEST", "ANY TIME SINCE", "WOULD LOSE", "COPY", "DRILL"];
+        let rows = report.databases.iter().take(most(MAX_DATABASES)).map(database).collect();
+        lines.extend([String::new(), table(&header, rows, most(WIDTH))]);
+        let are_well = report.databases.iter().skip(MAX_DATABASES).all(|one| one.level() <= Some(Level::Ok));
+        lines.extend(more(
+            report.databases.len(),
+            MAX_DATABASES,
+            if are_well { "without a problem" } else { "database(s)" },
+        ));
+        let ages = [("Backups checked", report.check_age_seconds), ("Windows read", report.window_age_seconds)];
+        let ages = ages.into_iter().filter_map(|(what, age)| Some(format!(" {what} {} ago.", span(age?))));
+        let legend = report
+            .databases
+            .iter()
+            .any(|one| one.leaves_rows_out)
+            .then(|| " +: and rows that backups omit.".to_owned());
+        lines.push(format!("Times are UTC.{}", String::from_iter(ages.chain(legend))));
+    }
+    if !report.jobs.is_empty() {
+        let rows = report.jobs.iter().take(most(MAX_JOBS)).map(job).collect();
+        lines.extend([String::new(), table(&["RUNNING", "JOB", "STATE", "PROGRESS", "TIME LEFT"], rows, most(WIDTH))]);
+        lines.extend(more(report.jobs.len(), MAX_JOBS, "job(s)"));
+    }
+    lines.join("\n")
+}
+
+/// Shortens the first column until the table fits.
+fn table(header: &[&str], mut rows: Vec<Vec<String>>, width: usize) -> String {
+    let widest = |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(header[at].len(), usize::max);
+    let room = width.saturating_sub((1..header.len()).map(|at| widest(at) + 2).sum());
+    rows.iter_mut().for_each(|row| row[0] = shortened(&row[0], room.max(header[0].len())));
+    screen::table(header, &rows)
+}
+
+/// Drops the middle, because names often differ only at their end. Control characters become spaces.
+fn shortened(text: &str, width: usize) -> String {
+    let mut letters = Vec::from_iter(text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }));
+    if letters.len() > width {
+        letters.splice(width / 2..=letters.len() - width.div_ceil(2), ['…']);
+    }
+    String::from_iter(letters)
+}
+
+fn problem(finding: &Finding, max_chars: usize) -> Vec<String> {
+    let word = if finding.level == Level::Problem { "PROBLEM" } else { "warning" };
+    let found = shortened(&format!("{}: {}", finding.about, finding.found), max_chars);
+    [wrapped(word, &found), wrapped("     ->", &shortened(&finding.advice, usize::MAX))].concat()
+}
+
+fn wrapped(margin: &str, text: &str) -> Vec<String> {
+    let (mut lines, mut line, letters) = (Vec::new(), margin.to_owned(), Vec::from_iter(text.chars()));
+    for word in letters.split(|letter| *letter == ' ').flat_map(|word| word.chunks(WIDTH - margin.len() - 1)) {
+        if line.chars().count() + word.len() >= WIDTH {
+            lines.push(std::mem::replace(&mut line, " ".repeat(margin.len())));
+        }
+        line.extend([' '].iter().chain(word));
+    }
+    lines.push(line);
+    lines
+}
+
+/// Rounds up, so that a loss is never understated.
+fn span(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds.div_ceil(60)),
+        7_200..172_800 => format!("{} h", seconds.div_ceil(3_600)),
+        _ => format!("{} days", seconds.div_ceil(86_400)),
+    }
+}
+
+fn database(one: &Database) -> Vec<String> {
+    let start = |time: &Option<String>, length, absent: &str| {
+        time.as_deref().and_then(|time| time.get(..length)).unwrap_or(absent).to_owned()
+    };
+    let absent = |is_expected: bool| if is_expected { "unknown" } else { "-" };
+    let loss = match one.loss_seconds {
+        _ if one.verdict == "EMPTY" => "-".to_owned(),
+        Some(0) if one.archive_repository.is_some() && !one.leaves_rows_out => "nothing".to_owned(),
+        Some(seconds) => span(seconds) + if one.leaves_rows_out { " +" } else { "" },
+        None => if one.last_backup.is_none() { "everything" } else { "unknown" }.to_owned(),
+    };
+    let copy = match (one.copy_status.as_deref(), one.copy_lag_seconds) {
+        (Some("OK"), Some(lag @ 1..)) => format!("lag {}", span(lag)),
+        (status, _) => status.unwrap_or("none").to_owned(),
+    };
+    let drill =
+        one.drill_status.clone().filter(|status| status != "OK").unwrap_or_else(|| start(&one.last_drill, 10, "never"));
+    let oldest = start(&one.oldest_point, 10, absent(one.last_backup.is_some()));
+    vec![
+        one.name.clone(),
+        one.verdict.clone(),
+        oldest,
+        start(&one.continuous_since, 16, absent(one.archive_repository.is_some())),
+        loss,
+        copy,
+        drill,
+    ]
+}
+
+fn job(one: &Job) -> Vec<String> {
+    let bytes = one.bytes_done.zip(one.bytes_total).filter(|(_, total)| *total > 0);
+    vec![
+        format!("{} {}", one.kind, one.database.as_ref().unwrap_or(&one.repository)),
+        one.id.to_string(),
+        if one.activity == "RUNNING" { &one.state } else { &one.activity }.clone(),
+        bytes
+            .map(|(done, total)| format!("{}% of {}", done.saturating_mul(100) / total, size(total)))
+            .unwrap_or_default(),
+        one.time_left.clone().unwrap_or_default(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql::Row;
+
+    #[test]
+    fn a_thousand_databases_fit_one_screen_and_problems_come_first() {
+        let time = "2026-01-02 03:04:05";
+        let row = |name: &str, verdict| {
+            Row::of(&[
+                ("DbName", name),
+                ("Verdict", verdict),
+                ("OldestPoint", time),
+                ("ContinuousSince", time),
+                ("LastDrill", time),
+            ])
+        };
+        let mut rows = Vec::from_iter((0..1_000).map(|number| row(&format!("{number:064}"), "SAFE")));
+        let jobs =
+            vec![
+                Row::of(&[("Kind", "BACKUP"), ("DbName", &"d".repeat(256)), ("BytesDone", "1"), ("BytesTotal", "4")]);
+                50
+            ];
+        let healthy = render(&Report::new(&rows, &jobs, &[], Vec::new()), false, false);
+        assert!(healthy.lines().count() <= 24 && healthy.contains("Yes. 1000") && healthy.contains("25%"), "{healthy}");
+        rows.push(row("shop", "UNPROTECTED"));
+        let report = Report::new(&rows, &[], &[], vec![Finding::warning("", "a\u{1b}", "x".repeat(999), "do this")]);
+        let text = render(&report, false, false);
+        assert!(
+            report.level == Level::Problem
+                && text.find("do this").unwrap() < text.find("shop").unwrap()
+                && !text.contains('\u{1b}'),
+            "{text}"
+        );
+        assert_eq!(healthy.lines().chain(text.lines()).map(|line| line.chars().count()).max(), Some(100));
+    }
+}
