@@ -173,7 +173,9 @@ class Identity(Case):
         self.manage("hold", "snap_1", code=2)
         self.manage("show", "snap_1", "--source", "archive")
         self.vault("--keep-last", "1")
-        natives = [row["native"] for row in self.ctl("repository list", self.safe)["snapshots"]]
+        # The run that lost the race for the label may have left an incomplete snapshot, which is no damage.
+        self.ctl("repository verify", self.safe)
+        natives = [row["native"] for row in self.ctl("repository list", self.safe)["snapshots"] if "native" in row]
         self.assertEqual(
             [(one["source"][:-17], one["label"]) for one in natives], [("archive", "snap_1"), ("repo", "snap_2")]
         )

@@ -64,6 +64,11 @@ impl PrunePlan<'_> {
             && self.collector.locked.len() == 0
             && !self.collector.kept_for_lack_of_space
         {
+            // A reader of a snapshot keeps all its folder. Without its lease, a failed job's meta there would later count as a lost info.
+            let left =
+                self.orphans.iter().filter(|one| one.is_native && !self.garbage.has_object(&one.snapshot, &one.object));
+            let left = Vec::from_iter(left.map(|one| &one.snapshot));
+            self.scan.leases.retain(|found| !left.iter().any(|id| found.writes(id)));
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
         }
         if self.archive.has_misdated {
