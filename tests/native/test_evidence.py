@@ -44,7 +44,8 @@ class Evidence(Case):
             put(segment(first).with_name(f"{segment(first).name[:50]}_7.vi.{md5(b'foreign')}"))
             if is_stored_first:
                 self.vault("--snapshot", "snap_3")
-            self.assertEqual(by(self.vault(code=1)["snapshots"], "status")["snap_2"], "unknown")
+            for _ in range(2):
+                self.assertEqual([row["status"] for row in self.vault(code=1)["snapshots"]], ["ok", "unknown", "unknown"])
             target = self.folder()
             self.ctl("native restore", self.safe, "--database", "shop", "--to", target, code=1)
             self.assertEqual([path.name for path in target.glob("*/__ss_*")], [first.path.name])
@@ -159,7 +160,26 @@ class Identity(Case):
         packs = self.packs()
         self.ctl("repository prune", self.safe, code=4)
         self.assertEqual(self.packs(), packs)
+        self.ctl("repository copy", self.safe, "--to", self.folder(), code=4)
         self.assertTrue(any(folder.glob("__manifest_*")))
+
+    def test_dropping_a_snapshot_without_an_info_keeps_its_new_copy(self):
+        saved = self.saved(self.series(2)[0])
+        self.vault()
+        remove(next(self.safe.glob("*/__ss_snap_1/__info_*")))
+        self.vault(*DELETE, code=4)
+        self.manage("drop", "snap_1")
+        self.manage("drop", "snap_1", code=2)
+        self.vault()
+        self.assert_restores(saved)
+
+    def test_another_cluster_with_the_same_database_id_is_reported(self):
+        other = generate.shop("doris-3", seed=1)
+        other.id = self.cluster.id
+        self.backup("ours")
+        self.cluster = other
+        self.backup("theirs", 1)
+        self.assertIn("two clusters", self.vault("--quiet", output="text"))
 
     def test_each_source_has_its_own_copy(self):
         first, _ = self.series(2)
@@ -210,16 +230,21 @@ class Rot(Case):
             self.assert_restores(snapshot.path)
 
     def test_a_pack_that_was_rebuilt_without_one_of_its_manifests_stays_suspect(self):
-        first = self.backup("first")
-        self.cluster.compact("orders", "p2")
-        self.backup("second", 1)
-        self.vault()
-        remove(max(self.packs(), key=lambda pack: pack.stat().st_size))
-        manifest = flip(next(self.safe.glob("*/__ss_first/__manifest_*.0.*")))
-        self.ctl("native repair", self.safe, "--from", self.source, code=4)
-        flip(manifest)
-        self.ctl("native repair", self.safe, "--from", self.source, "--mode", "quick")
-        self.assert_restores(first.path)
+        for is_missing in (True, False):
+            self.begin()
+            first = self.backup("first")
+            self.cluster.compact("orders", "p2")
+            self.backup("second", 1)
+            self.vault()
+            if is_missing:
+                remove(max(self.packs(), key=lambda pack: pack.stat().st_size))
+            else:
+                self.rot(segment(first).read_bytes())
+            manifest = flip(next(self.safe.glob("*/__ss_first/__manifest_*.0.*")))
+            self.ctl("native repair", self.safe, "--from", self.source, code=4)
+            flip(manifest)
+            self.ctl("native repair", self.safe, "--from", self.source, "--mode", "quick")
+            self.assert_restores(first.path)
 
 
 class Drop(Case):

@@ -5,8 +5,8 @@ import shutil
 from datetime import UTC, datetime
 from pathlib import Path
 
-from generate import shop
-from harness import Case, day, make_unknown, put, remove, segment
+from generate import bulk, shop
+from harness import DELETE, Case, day, make_unknown, put, remove, segment
 
 
 class ByTime(Case):
@@ -93,3 +93,19 @@ class Monitoring(Case):
         self.assertTrue(row["native"]["whole"])
         self.restore(row["snapshot"], self.source)
         self.assertEqual([one["status"] for one in self.verify()["snapshots"]], ["ok"])
+
+    def test_a_vault_of_0_3_0_restores_and_takes_new_backups(self):
+        """d6c8b4d8 wrote it from `golden_source`, and put the first snapshot on hold."""
+        shutil.copytree(Path(__file__).parents[2] / "repo/tests/data/v7-0.3.0", self.safe, dirs_exist_ok=True)
+        for snapshot in self.golden_source():
+            self.assert_restores(snapshot.path)
+        newest = self.backup("third", 2)
+        self.vault("--keep-last", "1", *DELETE)
+        self.assertEqual((self.in_vault(), self.in_source()), (["first", "third"], ["third"]))
+        self.assert_restores(newest.path)
+
+    def golden_source(self):
+        self.cluster = bulk("doris-3", 2, 1, 1, 64)
+        first = self.backup("first")
+        self.cluster.compact("orders", "p1")
+        return first, self.backup("second", 1)

@@ -14,7 +14,7 @@ pub(super) async fn run(args: &NativeRepairArgs) -> Result<Outcome> {
     let (vault, from, meter) = (repository::open_locking(&args.at).await?, args.from.with(&args.at), Meter::new());
     let catalog = Catalog::read(&vault).await?;
     let positions = if args.mode == VerifyMode::Full { 0..=u64::MAX } else { Repair::ONLY_SUSPECTS };
-    let report = if repository::exists(&from).await? {
+    let mut report = if repository::exists(&from).await? {
         let other = repository::open(&from).await?;
         let theirs = Catalog::read(&other).await?;
         let repair = || Repair::new(&vault, &catalog, Donor::Vault(&other, &theirs), &meter);
@@ -36,6 +36,11 @@ pub(super) async fn run(args: &NativeRepairArgs) -> Result<Outcome> {
         let source = open::source(&from, false, meter.clone()).await?;
         Repair::new(&vault, &catalog, Donor::Source(&source), &meter).run(positions).await?
     };
+    if report.is_unrecorded() && report.damaged_objects > 0 {
+        report.warnings.push(
+            "later runs will not know of this damage; make room in the vault, and repeat this command".to_owned(),
+        );
+    }
     Ok(repository::verification_outcome(&vault, &report, args.mode))
 }
 

@@ -123,20 +123,24 @@ async fn find(vault: &Repository, choice: Choice<'_>, is_same: fn(&Native, &Nati
 
 /// The committed snapshots that have this label, or one that is derived from it.
 pub(super) async fn family(vault: &Repository, label: &str) -> Result<Vec<Listed>> {
+    let mut listed = with_incomplete(vault, label).await?;
+    listed.retain(|one| one.entry.status != SnapshotStatus::Incomplete);
+    Ok(listed)
+}
+
+async fn with_incomplete(vault: &Repository, label: &str) -> Result<Vec<Listed>> {
     let start = suffixed_label_start(label);
     let mut labels = vault.labels_starting_with(&start).await?;
     labels.retain(|other| other.len() == start.len() + SUFFIX_DIGITS && other != label);
     labels.extend(check_label(label).is_ok().then(|| label.to_owned()));
     labels.sort();
-    let mut listed = vault.summaries(labels).await?;
-    listed.retain(|one| one.entry.status != SnapshotStatus::Incomplete);
-    Ok(listed)
+    vault.summaries(labels).await
 }
 
-/// The snapshots with an unreadable info that may be further copies of `copy`. They are known only by their label and time.
+/// The snapshots with an unreadable or lost info that may be further copies of `copy`. They are known only by their label and time.
 pub(super) async fn unreadable_copies(vault: &Repository, copy: &Listed) -> Result<Vec<Listed>> {
     let Some(native) = Native::of(copy) else { return Ok(Vec::new()) };
-    let mut family = family(vault, &native.label).await?;
-    family.retain(|one| one.damage.is_some() && one.entry.timestamp == copy.entry.timestamp);
+    let mut family = with_incomplete(vault, &native.label).await?;
+    family.retain(|one| one.summary.is_none() && one.entry.timestamp == copy.entry.timestamp);
     Ok(family)
 }

@@ -45,7 +45,7 @@ fn read(path: &Path) -> Result<String> {
 fn parse_file(text: &str, path: &Path) -> Result<Vec<(String, String)>> {
     let (mut plain, mut sql) = (Vec::new(), String::new());
     let is_bare = |key: &str| !key.starts_with(['#', '-']) && !key.contains(['"', '\'', '(', ' ']);
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')) {
         match pair(line).filter(|(key, _)| is_bare(key)) {
             Some(property) => plain.push(property),
             None => sql.push_str(line),

@@ -154,11 +154,22 @@ impl<'a> Copier<'a> {
         };
         self.source.check_there().await?;
         let mut report = Report::default();
-        let incomplete = listed.extract_if(.., |one| one.entry.status == SnapshotStatus::Incomplete).count();
+        let failure = |label: &String, error| Entry { label: label.clone(), error: Some(error), ..Entry::default() };
+        let mut incomplete = 0;
+        for one in Vec::from_iter(listed.extract_if(.., |one| one.entry.status == SnapshotStatus::Incomplete)) {
+            let (label, timestamp) = (&one.entry.label, &one.entry.timestamp);
+            if self.labels.is_none() && self.source.info_was_lost(&SnapshotId::new(label, timestamp)?).await? {
+                report.entries.push(failure(
+                    label,
+                    Error::corrupt("it has lost its info in the source; copy it back there, or drop it"),
+                ));
+            } else {
+                incomplete += 1;
+            }
+        }
         if incomplete > 0 && self.labels.is_none() {
             report.warnings.push(format!("Skipped {incomplete} incomplete snapshot(s); see SHOW SNAPSHOT"));
         }
-        let failure = |label: &String, error| Entry { label: label.clone(), error: Some(error), ..Entry::default() };
         report.entries.extend(strays.iter().map(|stray| failure(&stray.name, Error::corrupt(&*stray.problem))));
         let found: BTreeSet<&String> = listed.iter().map(|one| &one.entry.label).collect();
         for label in self.labels.into_iter().flatten().filter(|label| !found.contains(label)) {

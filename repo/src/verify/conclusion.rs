@@ -206,19 +206,27 @@ impl Repository {
         Ok(damage)
     }
 
-    /// The damage that only an unreadable manifest could refute. A repair fills such gaps of a missing or short pack with zeros.
-    async fn unchecked_damage(&self, pack: &PackContents, mut known: Option<PackDamage>) -> Result<Option<PackDamage>> {
-        let stat = unless_transient(self.store.stat(&self.layout.pack(&pack.id)).await)?;
-        let end = stat.map_or(0, |found| found.bytes).max(HEADER_BYTES);
-        if end < pack.end() {
-            let problem =
-                "it may lack files that only an unreadable snapshot names; repair or drop that snapshot".to_owned();
-            let mut lost = known.map(|known| known.lost).unwrap_or_default();
-            lost = lost.into_iter().filter(|range| range.0 < end).map(|range| (range.0, range.1.min(end))).collect();
-            lost.push((end, u64::MAX));
-            known = Some(PackDamage { pack: pack.id, problem, lost });
+    /// The damage to files that only an unreadable manifest may name. A repair would give their wrong bytes a new checksum.
+    async fn unchecked_damage(&self, pack: &PackContents, known: Option<PackDamage>) -> Result<Option<PackDamage>> {
+        let mut lost = known.map(|known| known.lost).unwrap_or_default();
+        match unless_transient(self.pack_entries(&pack.id).await)? {
+            Ok(blobs) => {
+                let found = unless_transient(self.diagnose(&PackContents { blobs, ..pack.clone() }).await)?;
+                lost.extend(found.ok().flatten().into_iter().flat_map(|found| found.lost));
+            }
+            Err(_) => lost.push((HEADER_BYTES, u64::MAX)),
         }
-        Ok(known.and_then(|known| known.outside(&pack.blobs)))
+        lost.sort_unstable();
+        lost.dedup_by(|next, kept| {
+            let overlaps = next.0 < kept.1;
+            if overlaps {
+                kept.1 = kept.1.max(next.1);
+            }
+            overlaps
+        });
+        let problem =
+            "it may have lost files that only an unreadable snapshot names; repair or drop that snapshot".to_owned();
+        Ok(PackDamage { pack: pack.id, problem, lost }.outside(&pack.blobs))
     }
 }
 

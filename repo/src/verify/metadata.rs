@@ -233,7 +233,7 @@ impl Repository {
 
     /// Whether a missing `__info_` object was lost, as opposed to not written yet. A job writes `__meta_` just before
     /// it commits, and leaves its lease behind if it fails in between.
-    async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
+    pub(crate) async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
         let leases = self.leases(&Remover::default(), &mut Some(0)).await?;
         Ok(!leases.iter().any(|found| found.writes(id)) && lacks_info(&self.listing(id.label()).await?, id))
     }

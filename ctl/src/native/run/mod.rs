@@ -64,7 +64,11 @@ pub(super) async fn run(source: &Source, vault: &Repository, options: &Options) 
     options.declared.apply(&mut run.catalog);
     run.check_newest_copies().await?;
     run.repair_or_report(0).await;
+    let first_new = run.catalog.stored.len();
+    run.recheck_successors(first_new).await?;
     run.store_all().await?;
+    run.recheck_successors(first_new).await?;
+    run.warn_of_namesakes(first_new);
     run.check_taken().await?;
     if let Err(error) = run.read_back_share().await {
         run.report

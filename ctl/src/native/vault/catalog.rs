@@ -212,6 +212,8 @@ impl Catalog {
             self.unreadable_holds.extend((one.held && one.summary.is_none()).then(|| one.entry.timestamp.clone()));
             match one.entry.status {
                 SnapshotStatus::Incomplete if has_lost_info(vault, one).await? => {
+                    // A new copy gets another label, so that dropping the remains leaves it alone.
+                    self.labels.insert(one.entry.label.clone());
                     self.unreadable.push(format!(
                         "{}: its info is missing. Repair it from a second vault, or drop it",
                         one.entry.label

@@ -115,8 +115,8 @@ impl Catalog {
                 rowsets.lost_since(Files::Vault(vault, older)).await?.filter(|path| !may_be_superseded(path))
             {
                 let problem = format!(
-                    "it is absent, but snapshot {} has it in the same rowset. Take a new backup. If its index was dropped, first drop the \
-                     snapshots that have it",
+                    "it is absent, but snapshot {} has it in the same rowset. Take a new backup. If its index was dropped, this one \
+                     restores with --snapshot, and new backups count as sound once you have dropped those that have the file",
                     older.id.label()
                 );
                 return Ok(Some((printable(&path), problem)));
