@@ -29,6 +29,12 @@ pub(crate) async fn export(args: &MetadataExportArgs) -> Result<()> {
     let path =
         std::path::absolute(args.to.clone().unwrap_or_else(|| args.dir.clone().unwrap_or_default().join(&name)))?;
     let (dir, shown) = (path.parent().unwrap_or(&path), path.display());
+    if !dir.is_dir() {
+        return Err(Error::invalid(format!(
+            "cannot export to {}: there is no such folder; create or mount it",
+            dir.display()
+        )));
+    }
     if path.symlink_metadata().is_ok() {
         return Err(Error::invalid(format!("cannot export to {shown}: it exists; choose another name")));
     }
@@ -41,7 +47,7 @@ pub(crate) async fn export(args: &MetadataExportArgs) -> Result<()> {
     fsx::sync_dir(dir)?;
     screen::line(&format!("exported the metadata to {shown} ({})", size(bytes)));
     if let Some(keep) = args.keep {
-        expire(dir, &series, &name, keep.get()).context(|| format!("delete older exports in {}", dir.display()))?;
+        expire(dir, &series, &name, keep.into()).context(|| format!("delete older exports in {}", dir.display()))?;
     }
     in_time(session.query("ADMIN CONFIRM METADATA EXPORT"))
         .await

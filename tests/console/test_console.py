@@ -318,21 +318,29 @@ class Console(unittest.TestCase):
         self.assertEqual((self.ids("loans_then"), self.ids("loans")), (list(range(100)), list(range(10))))
 
     def put_deleted_rows_back(self):
-        for model, expected in (("UNIQUE", ["kept", "later", None]), ("DUPLICATE", ["kept", "later", "old", None, None])):
+        for model, columns, choice, expected in (
+            ("UNIQUE", "n INT, note STRING", None, [(1, "kept"), (2, "later"), (4, None), (5, "x")]),
+            ("DUPLICATE", "n INT, note STRING", "Leave them out", [(1, "kept"), (2, "later"), (3, "old"), *[(4, None)] * 2, (5, "x")]),
+            ("AGGREGATE", "n INT SUM, note STRING REPLACE", "Add them too", [(1, "kept"), (5, "later"), (8, None), (10, "x")]),
+        ):
             table = f"{model.lower()}_rows"
-            self.sql(f"CREATE TABLE bank.{table} (id INT, note STRING) {model} KEY(id) DISTRIBUTED BY HASH(id) BUCKETS 1")
-            self.sql(f"INSERT INTO bank.{table} VALUES (1, 'kept'), (2, 'old'), (3, NULL), (3, NULL)")
-            self.sql(f"DELETE FROM bank.{table} WHERE id > 1 OR note = '<b>'")
-            self.sql(f"INSERT INTO bank.{table} VALUES (2, 'later')")
+            self.sql(f"CREATE TABLE bank.{table} (id INT, {columns}) {model} KEY(id) DISTRIBUTED BY HASH(id) BUCKETS 1")
+            self.sql(f"INSERT INTO bank.{table} VALUES (1, 1, 'kept'), (2, 3, 'old'), (3, 4, NULL), (3, 4, NULL), (4, 5, 'x')")
+            self.sql(f"DELETE FROM bank.{table} WHERE id > 1")
+            self.sql(f"INSERT INTO bank.{table} VALUES (2, 2, 'later'), (4, 5, 'x')")
+            self.sql(f"ALTER TABLE bank.{table} RENAME renamed")
             self.open("/timeline?database=bank")
-            self.see("WHERE id > 1 OR note = '<b>'")
+            self.see("WHERE `id` > 1")
             self.press(f"Put the rows back: DELETE {table}")
+            if choice:
+                self.assertNotIn("INSERT INTO", self.text())
+                self.press(f"{choice}: renamed")
             self.look("deleted")
             self.press("Put the rows back")
-            self.assertEqual([note for (note,) in self.sql(f"SELECT note FROM bank.{table} ORDER BY id, note")], expected)
+            self.assertEqual(list(self.sql("SELECT n, note FROM bank.renamed ORDER BY n")), expected)
             self.press(f"Put the rows back: DELETE {table}")
             self.see("have been put back")
-            self.sql(f"DROP TABLE bank.{table} FORCE")
+            self.sql("DROP TABLE bank.renamed FORCE")
 
     def undo_from_the_archive(self):
         self.sql(f"CREATE REPOSITORY spare WITH BROKER local_broker ON LOCATION 'file://{self.dir}/repos/spare'")

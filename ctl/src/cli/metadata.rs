@@ -2,7 +2,6 @@
 
 use super::login::LoginArgs;
 use clap::{ArgGroup, Args, Subcommand};
-use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 pub(super) const HELP: &str = "\
@@ -34,6 +33,6 @@ pub(crate) struct MetadataExportArgs {
     #[arg(long, group = "place")]
     pub(crate) dir: Option<PathBuf>,
     /// Then delete all but this cluster's newest N exports in --dir. Those from before a metadata recovery stay.
-    #[arg(long, value_name = "N", conflicts_with = "to")]
-    pub(crate) keep: Option<NonZeroUsize>,
+    #[arg(long, value_name = "N", conflicts_with = "to", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) keep: Option<u16>,
 }

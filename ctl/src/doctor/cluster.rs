@@ -144,7 +144,7 @@ fn broker(row: &Row, links: &[Row]) -> Finding {
     let about = format!("broker {} {}", row.get("Name"), at(row, "Port"));
     if !is_true(row.get("Alive")) {
         let advice = "run systemctl status coffer-broker on its host, and check that frontends and backends can \
-                      reach port 8000";
+                      reach its port";
         let down = || Finding::problem("nodes", &about, format!("down: {}", row.get("ErrMsg")), advice);
         return links::cut_off(links, &about, &at(row, "Port")).unwrap_or_else(down);
     }

@@ -3,6 +3,7 @@
 use crate::doctor::finding::{Finding, Level, worst};
 use crate::sql::Row;
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// The leader answers with an older check only if the repositories are too slow for a new one.
@@ -115,14 +116,22 @@ impl Report {
     pub(super) fn new(rows: &[Row], jobs: &[Row], standbys: &[Row], mut problems: Vec<Finding>) -> Report {
         let [check_age_seconds, window_age_seconds] =
             ["CheckAge", "WindowAge"].map(|column| rows.iter().filter_map(|row| row.number(column).ok()).max());
-        let mut doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| cell(row, "WindowError")));
+        let mut doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| {
+            Some(format!(
+                "{} cannot be listed: {}",
+                cell(row, "ArchiveRepository").or(cell(row, "Repository"))?,
+                cell(row, "WindowError")?
+            ))
+        }));
         doubts.extend(
             check_age_seconds
                 .filter(|age| *age > MAX_CHECK_AGE_S)
                 .map(|age| format!("the last complete check is {age} s old")),
         );
         problems.extend(
-            doubts.into_iter().map(|text| Finding::warning("backups", "repositories", text, "see SHOW REPOSITORIES")),
+            doubts
+                .into_iter()
+                .map(|text| Finding::problem("repositories", "repository", text, "see SHOW REPOSITORIES")),
         );
         for job in jobs.iter().filter(|job| job.get("Activity") == "STALLED") {
             let about = format!("{} job {}", job.get("Kind"), job.get("JobId"));
@@ -144,15 +153,24 @@ impl Report {
             ));
         }
         problems.retain(|finding| finding.level > Level::Ok);
-        problems.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         let mut databases = Vec::from_iter(rows.iter().map(Database::of));
-        databases.sort_by_key(|one| std::cmp::Reverse((one.level(), one.loss_seconds.unwrap_or(u64::MAX) / 60)));
+        databases.sort_by_key(|one| Reverse((one.level(), one.loss_seconds.unwrap_or(u64::MAX) / 60)));
+        // The doctor only warns about a database without a backup.
+        let at_risk = BTreeSet::from_iter(
+            databases
+                .iter()
+                .filter(|one| one.level() == Some(Level::Problem))
+                .map(|one| format!("database {}", one.name)),
+        );
+        problems.iter_mut().filter(|one| at_risk.contains(&one.about)).for_each(|one| one.level = Level::Problem);
+        // One dead node breaks many links, which must not push the other problems off the screen.
+        problems.sort_by_key(|one| (one.check == "links", Reverse(one.level), one.check != "repositories"));
         let levels = Vec::from_iter(databases.iter().filter_map(Database::level));
         let level = levels.iter().copied().fold(worst(&problems), Level::max);
         let (total, count) = (levels.len(), |wanted| levels.iter().filter(|level| **level == wanted).count());
         let verdict = match (count(Level::Problem), count(Level::Warning)) {
             (bad @ 1.., _) => format!("No. At risk: {bad} of {total} database(s)."),
-            (_, doubtful @ 1..) => format!("Check {doubtful} of {total} database(s)."),
+            (_, doubtful @ 1..) => format!("In doubt: {doubtful} of {total} database(s)."),
             _ if level > Level::Ok => "Something needs attention.".to_owned(),
             _ if total == 0 => "There are no tables to back up yet.".to_owned(),
             _ => format!("Yes. {total} database(s) have a current backup with no known damage."),

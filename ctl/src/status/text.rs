@@ -71,7 +71,12 @@ fn shortened(text: &str, width: usize) -> String {
 
 fn problem(finding: &Finding, max_chars: usize) -> Vec<String> {
     let word = if finding.level == Level::Problem { "PROBLEM" } else { "warning" };
-    let found = shortened(&format!("{}: {}", finding.about, finding.found), max_chars);
+    let mut found = shortened(&format!("{}: {}", finding.about, finding.found), usize::MAX);
+    if let Some((limit, _)) = found.char_indices().nth(max_chars) {
+        // Half a sentence of advice could mislead.
+        let end = [". ", "; "].iter().filter_map(|stop| found[..limit].rfind(stop)).max().unwrap_or(limit);
+        found.replace_range(end.., " (--all has more)");
+    }
     [wrapped(word, &found), wrapped("     ->", &shortened(&finding.advice, usize::MAX))].concat()
 }
 

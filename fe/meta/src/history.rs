@@ -78,12 +78,27 @@ impl State {
         self.window_start_ms(database.id, table.id, now_ms).max(erasure.map_or(0, |entry| entry.at_ms))
     }
 
-    /// The journaled commits after `at_ms` that changed one of the table's partitions for which `counts` is true.
-    pub fn commits_after(&self, db: DbId, table: TableId, at_ms: u64, counts: impl Fn(PartitionId) -> bool) -> u64 {
-        let is_counted =
-            |previous: &Previous| matches!(previous, Previous::Version { partition, .. } if counts(*partition));
-        let later = self.changes_of(db, table).take_while(|entry| entry.at_ms > at_ms);
-        later.filter(|entry| entry.of_table(table).any(is_counted)).count() as u64
+    /// The journaled loads and TRUNCATEs after `at_ms` that changed a partition whose name `counts`.
+    pub fn commits_after(&self, db: DbId, table: &Table, at_ms: u64, counts: impl Fn(&str) -> bool) -> u64 {
+        let (mut counted, mut commits) =
+            (BTreeSet::from_iter(table.partitions.values().filter(|one| counts(&one.name)).map(|one| one.id)), 0);
+        for entry in self.changes_of(db, table.id).take_while(|entry| entry.at_ms > at_ms) {
+            let mut is_commit = false;
+            for previous in entry.of_table(table.id) {
+                match previous {
+                    Previous::Version { partition, .. } => is_commit |= counted.contains(partition),
+                    Previous::Partition { definition: Some(old), .. }
+                        if entry.author.kind == "TRUNCATE" && counts(&old.name) =>
+                    {
+                        counted.insert(old.id);
+                        is_commit = true;
+                    }
+                    _ => {}
+                }
+            }
+            commits += u64::from(is_commit);
+        }
+        commits
     }
 
     /// The journal entries of a table, newest first.

@@ -23,6 +23,9 @@ pub(super) fn extract(mut statement: Statement, cursor: &mut Cursor<'_>) -> Resu
         Statement::Resilience(ResilienceStatement::Copy(one)) => take(&mut one.properties)? && !one.explain,
         Statement::Resilience(ResilienceStatement::RestoreAll(one)) => take(&mut one.properties)? && !one.explain,
         Statement::Schedule(ScheduleStatement::Run { .. }) => {
+            if cursor.is("WAIT") {
+                return Err(cursor.expected(r#"PROPERTIES ("wait" = "true")"#));
+            }
             let mut properties = cursor.optional_properties()?;
             let waits = take(&mut properties)?;
             if let Some(key) = properties.keys().next() {

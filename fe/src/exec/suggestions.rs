@@ -38,7 +38,11 @@ fn candidates(sql: &str) -> Vec<String> {
     if found.iter().any(|form| words.starts_with(form)) && (best > 1 || found.len() == 1) {
         return Vec::new();
     }
-    found.sort_by_key(|form| strsim::osa_distance(form.get(best).unwrap_or(&""), words.get(best).unwrap_or(&"")));
+    let next = match words.get(best).copied().unwrap_or_default() {
+        "JOBS" => "BACKUP",
+        word => word,
+    };
+    found.sort_by_key(|form| form[best..].iter().map(|keyword| strsim::osa_distance(keyword, next)).min());
     found.into_iter().take(MAX_SUGGESTIONS).map(|form| form.join(" ")).collect()
 }
 
@@ -60,6 +64,7 @@ mod tests {
         for (sql, meant) in [
             ("restore table t from r", "RESTORE DATABASE"),
             ("SHOW BACKUPS;", "SHOW BACKUP SCHEDULES"),
+            ("SHOW SCHEDULES", "SHOW BACKUP SCHEDULES"),
             ("VERFIY REPOSITORY r", "VERIFY REPOSITORY"),
         ] {
             assert!(candidates(sql).iter().any(|found| found == meant), "{sql}: {:?}", candidates(sql));

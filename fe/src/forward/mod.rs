@@ -67,10 +67,11 @@ pub(crate) fn run_any<'a>(
         match statement {
             AnyStatement::Base(statement) => run(context, session, text, statement).await,
             AnyStatement::Wait(inner) => {
+                let begun = Instant::now();
                 context.meta.barrier().await?;
                 let work = context.meta.view(|state| wait::Work::before(state, &inner));
                 let (answer, request) = request_at_leader(context, session, text, AnyStatement::Wait(inner)).await?;
-                work.wait(&context.meta, &request, answer, &mut session.warnings).await.map(Answer::Rows)
+                work.wait(&context.meta, &request, begun, answer, &mut session.warnings).await.map(Answer::Rows)
             }
             // A forwarded transfer would be repeated on the new leader, and an export is too large to forward.
             AnyStatement::TransferLeader { .. } | AnyStatement::ExportMetadata => {

@@ -10,8 +10,10 @@ use axum::response::Response;
 use coffer_stdx::{Error, Result};
 use maud::{Markup, html};
 
-/// Later changes of other kinds may have been meant to affect the deleted rows too, or may have brought them back.
+/// Later changes of other kinds may have been meant to affect the deleted rows too.
 const LOADS: [&str; 4] = ["INSERT", "STREAM LOAD", "BROKER LOAD", "ADD PARTITION"];
+/// The field that says whether to `skip` or `add` the deleted rows that match a live one.
+const MATCHES: &str = "matches";
 
 pub(crate) async fn page(visit: Visit) -> Response {
     let page = Page { section: Section::Overview, title: "Put deleted rows back", refresh: None };
@@ -31,7 +33,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     page.render_slow(&visit, &Markup::default(), content)
 }
 
-/// `None` while the rows are being counted. There is no review if nothing is left to put back.
+/// `None` while the rows are being counted. There is no review if nothing is left to put back, or a choice is open.
 async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
     let (database, table) = (visit.fields.required("database")?, visit.fields.required("table")?);
     let unknown = || {
@@ -58,9 +60,19 @@ async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
     };
     let count = |column| counts.rows().next().and_then(|row| row.number(column));
     let deleted = count("deleted").filter(|deleted| Some(*deleted) == count("found")).ok_or_else(|| Error::invalid(
-        "Cannot put the rows back, because some equal rows that stayed, as after DROP COLUMN. Restore the table beside the live one"));
+        "Cannot put the rows back, because they cannot be told from rows that the DELETE kept, as after DROP COLUMN. Restore the table beside the live one"));
     let deleted = deleted?;
-    let missing = count("missing").unwrap_or(deleted);
+    let (matches, choice) = (deleted.saturating_sub(count("missing").unwrap_or(0)), visit.fields.get(MATCHES));
+    let (skips_live, asks) = (identity.is_unique || choice == "skip", !identity.is_unique && matches > 0);
+    let missing = if skips_live { deleted - matches } else { deleted };
+    let choose = |choice, text| {
+        layout::link_button(
+            "/deleted",
+            &[("database", database), ("table", table), ("time", delete.get("Time")), (MATCHES, choice)],
+            text,
+            table,
+        )
+    };
     let others = Vec::from_iter(later.iter().map(|row| row.get("Kind")).filter(|kind| !LOADS.contains(kind)));
     let facts = html! {
         dl.card.facts {
@@ -72,15 +84,28 @@ async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
         }
         p.verdict.good {
             "Rows that were written after the DELETE stay."
-            @if identity.replaces { " A key that was written again keeps its later version." }
+            @if identity.is_unique { " A key that was written again keeps its later version." }
         }
-        @if !others.is_empty() && missing > 0 {
+        @if asks {
+            div.notice.warning {
+                p {
+                    "Deleted rows that match a row which was written since: " (format::number(matches)) ". "
+                    "If someone has put them back already, adding them counts them twice."
+                }
+                div.buttons { (choose("skip", "Leave them out")) (choose("add", "Add them too")) }
+            }
+        }
+        @if !others.is_empty() {
+            p.notice.warning { "Later statements do not apply to the rows that come back: " (format::list(&others)) "." }
+        }
+        @if identity.is_unique && later.iter().any(|row| row.get("Kind").ends_with(" LOAD")) {
             p.notice.warning {
-                "Later statements do not apply to the rows that come back: " (format::list(&others)) "."
-                @if !identity.replaces { " If one of them has brought the rows back already, they would count twice." }
+                "If a later load has deleted one of these keys with a delete sign, that key comes back too. "
+                "With a sequence column it may stay deleted, so that fewer rows return."
             }
         }
     };
-    let review = Review::new(vec![deletion.put_back(&identity)], std::iter::empty());
-    Ok(Some(((missing > 0).then_some(review), facts)))
+    let review = Review::new(vec![deletion.put_back(&identity, skips_live)], std::iter::empty());
+    let is_decided = !asks || matches!(choice, "skip" | "add");
+    Ok(Some(((missing > 0 && is_decided).then_some(review), facts)))
 }

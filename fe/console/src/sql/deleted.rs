@@ -3,7 +3,7 @@
 //! The rows are those that the table had just before the DELETE and lacked just after it. The condition is not used, because
 //! it may be shortened, or depend on the time or on other tables.
 
-use crate::cluster::Table;
+use crate::cluster::{Row, Table};
 use crate::format;
 use coffer_mysql::{quote, quote_identifier as name};
 
@@ -19,8 +19,10 @@ pub(crate) struct Deletion {
 pub(crate) struct Identity {
     /// Each column's name, and whether it is compared as text.
     columns: Vec<(String, bool)>,
-    /// Whether a row that is put back would overwrite a later version of its key.
-    pub(crate) replaces: bool,
+    /// Whether a key has only one row, so that its later version must stay.
+    pub(crate) is_unique: bool,
+    /// The values to insert, if an AGGREGATE KEY table has REPLACE columns, which take the live row's value.
+    merged: Option<String>,
 }
 
 impl Identity {
@@ -32,19 +34,31 @@ impl Identity {
         let is_compound = |kind: &str| COMPOUND_TYPES.iter().any(|start| kind.to_ascii_lowercase().starts_with(start));
         Identity {
             columns: compared.map(|row| (name(row.get("Field")), is_compound(row.get("Type")))).collect(),
-            replaces: is_unique || has_key && described.rows().any(|row| row.get("Extra").starts_with("REPLACE")),
+            is_unique,
+            merged: (!is_unique && described.rows().any(|row| row.get("Extra").starts_with("REPLACE")))
+                .then(|| Vec::from_iter(described.rows().map(merged_value)).join(", ")),
         }
     }
 
-    fn absent_from(&self, table: &str, alias: &str) -> String {
+    fn same_as(&self, alias: &str) -> String {
         let same = |(column, as_text): &(String, bool)| match as_text {
             true => format!("CAST({alias}.{column} AS STRING) <=> CAST(earlier.{column} AS STRING)"),
             false => format!("{alias}.{column} <=> earlier.{column}"),
         };
-        format!(
-            "NOT EXISTS (SELECT 1 FROM {table} AS {alias}\n  WHERE {})",
-            Vec::from_iter(self.columns.iter().map(same)).join(" AND ")
-        )
+        Vec::from_iter(self.columns.iter().map(same)).join(" AND ")
+    }
+
+    fn absent_from(&self, table: &str, alias: &str) -> String {
+        format!("NOT EXISTS (SELECT 1 FROM {table} AS {alias}\n  WHERE {})", self.same_as(alias))
+    }
+}
+
+fn merged_value(described: Row<'_>) -> String {
+    let column = name(described.get("Field"));
+    match described.get("Extra") {
+        "REPLACE" => format!("CASE WHEN live.__found = 1 THEN live.{column} ELSE earlier.{column} END"),
+        "REPLACE_IF_NOT_NULL" => format!("coalesce(live.{column}, earlier.{column})"),
+        _ => format!("earlier.{column}"),
     }
 }
 
@@ -78,25 +92,25 @@ impl Deletion {
         format!("FROM {before} AS earlier\nWHERE {}{}", identity.absent_from(&after, "kept"), live.unwrap_or_default())
     }
 
-    /// `deleted` by the row counts, `found` by comparing rows, and the `missing` ones that [`Deletion::put_back`] inserts.
+    /// `deleted` by the row counts, `found` by comparing rows, and those that are `missing` from the live table.
     pub(crate) fn counts(&self, identity: &Identity) -> String {
-        let [before, after] = self.before_and_after();
-        let missing =
-            identity.replaces.then(|| format!(", (SELECT count(*) {}) AS missing", self.rows(identity, true)));
+        let ([before, after], [found, missing]) =
+            (self.before_and_after(), [false, true].map(|skips| self.rows(identity, skips)));
         format!(
-            "SELECT (SELECT count(*) FROM {before}) - (SELECT count(*) FROM {after}) AS deleted, (SELECT count(*) {}) AS found{}",
-            self.rows(identity, false),
-            missing.unwrap_or_default()
+            "SELECT (SELECT count(*) FROM {before}) - (SELECT count(*) FROM {after}) AS deleted, \
+             (SELECT count(*) {found}) AS found, (SELECT count(*) {missing}) AS missing"
         )
     }
 
-    pub(crate) fn put_back(&self, identity: &Identity) -> String {
-        format!(
-            "INSERT INTO {} WITH LABEL {}\nSELECT * {}",
-            self.table,
-            self.label(),
-            self.rows(identity, identity.replaces)
-        )
+    pub(crate) fn put_back(&self, identity: &Identity, skips_live: bool) -> String {
+        let (table, mut query) = (&self.table, format!("SELECT * {}", self.rows(identity, skips_live)));
+        if let Some(values) = identity.merged.as_ref().filter(|_| !skips_live) {
+            query = format!(
+                "SELECT {values}\nFROM ({query}) AS earlier\nLEFT JOIN (SELECT *, 1 AS __found FROM {table}) AS live ON {}",
+                identity.same_as("live")
+            );
+        }
+        format!("INSERT INTO {table} WITH LABEL {}\n{query}", self.label())
     }
 }
 

@@ -53,15 +53,16 @@ fn kind<'a>(entry: &'a Entry, names: &BTreeMap<TableId, &str>) -> &'a str {
     }
 }
 
-/// An archive or another table's longer history may keep an entry in the journal.
-fn has_expired(state: &State, database: &Database, entry: &Entry) -> bool {
-    let Some(Previous::Version { table, .. }) = entry.previous.first() else { return true };
-    entry.at_ms < state.window_start_ms(database.id, *table, coffer_stdx::time::now_ms())
+/// The table of a commit, while its history has that commit. An archive or another table may keep the entry for longer.
+fn live_table<'a>(state: &State, database: &'a Database, entry: &Entry) -> Option<&'a str> {
+    let Some(Previous::Version { table, .. }) = entry.previous.first() else { return None };
+    let start_ms = state.window_start_ms(database.id, *table, coffer_stdx::time::now_ms());
+    Some(&database.tables.get(table).filter(|_| entry.at_ms >= start_ms)?.name)
 }
 
 /// Newest first. `Tables` has the names from before the statement, which a restore to that moment needs.
 fn statements(state: &State, database: &Database) -> RowSet {
-    let mut set = RowSet::new(["Time", "Kind", "Tables", "User", "Before", "Condition"]);
+    let mut set = RowSet::new(["Time", "Kind", "Tables", "User", "Before", "TableNow", "Condition"]);
     let views = database.views.values().map(|view| (view.id, view.name.as_str()));
     let mut names: BTreeMap<TableId, &str> =
         database.tables.values().map(|table| (table.id, table.name.as_str())).chain(views).collect();
@@ -82,13 +83,15 @@ fn statements(state: &State, database: &Database) -> RowSet {
             }
         }
         if !ADDITIONS.contains(&kind) {
+            let table = live_table(state, database, entry);
             set.push([
                 exact_time(entry.at_ms),
                 kind.to_owned(),
                 Vec::from_iter(changed).join(","),
                 entry.author.user.clone(),
                 exact_time(entry.at_ms.saturating_sub(1)),
-                if has_expired(state, database, entry) { String::new() } else { entry.condition.clone() },
+                table.unwrap_or_default().to_owned(),
+                table.map(|_| entry.condition.clone()).unwrap_or_default(),
             ]);
         }
         if set.rows.len() == MAX_STATEMENTS {
@@ -112,7 +115,7 @@ async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64)
             one.rows_now.map(|rows| rows.to_string()),
             Some(one.lacks_partition.to_string()),
             one.has_changed.err().map(|error| error.message().to_owned()),
-            table.map(|table| state.commits_after(database.id, table.id, at_ms, |_| true).to_string()),
+            table.map(|table| state.commits_after(database.id, table, at_ms, |_| true).to_string()),
         ]);
     }
     let later = newest_first(state, database).take_while(|entry| entry.at_ms > at_ms).flat_map(|entry| &entry.previous);

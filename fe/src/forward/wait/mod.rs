@@ -46,10 +46,10 @@ impl Work {
         self,
         meta: &Meta,
         request: &str,
+        begun: Instant,
         accepted: Answer,
         warnings: &mut Vec<String>,
     ) -> Result<RowSet> {
-        let begun = Instant::now();
         catch_up(meta).await?;
         let (mut tally, mut set) =
             (Tally::default(), RowSet::new(["JobId", "State", "Snapshot", "Seconds", "Message"]));
@@ -68,7 +68,11 @@ impl Work {
                 };
                 let ended = poll(meta, |state| outcome(state, JobId(id))).await??;
                 tally.warnings.extend(done.warnings.into_iter().chain(ended.warnings));
-                (Some(id.to_string()), ended.label, ended.summary.unwrap_or(done.info))
+                (
+                    Some(id.to_string()),
+                    ended.label,
+                    ended.summary.unwrap_or(done.info.replacen("Restoring", "Restored", 1)),
+                )
             }
             _ => return Err(Error::bug("a statement that starts jobs returned an unexpected result")),
         };

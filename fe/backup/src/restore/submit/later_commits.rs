@@ -46,19 +46,21 @@ impl<'a> InPlace<'a> {
         }
         let counts = Vec::from_iter(selected.iter().zip(targets).filter_map(|(one, target)| self.count(one, target)));
         (!counts.is_empty()).then(|| {
-            format!("the restore removes the commits after {}; so far {}", exact_time(self.at_ms), listed(&counts))
+            format!(
+                "the restore removes the commits after {}; when it was planned, those were {}",
+                exact_time(self.at_ms),
+                listed(&counts)
+            )
         })
     }
 
     fn count(&self, one: &Selected, target: &RestoreTarget) -> Option<String> {
         let table = self.database.tables.get(&target.into.or(target.replaces)?)?;
         let restored = BTreeMap::from_iter(one.table.partitions.iter().map(|old| (old.name.to_lowercase(), old)));
-        let is_replaced = |now: &&Partition| {
-            self.drops_others || table.partition_columns.is_empty() || restored.contains_key(&now.name.to_lowercase())
+        let is_replaced = |name: &str| {
+            self.drops_others || table.partition_columns.is_empty() || restored.contains_key(&name.to_lowercase())
         };
-        let journaled = self.state.commits_after(self.database.id, table.id, self.at_ms, |id| {
-            table.partitions.get(&id).filter(is_replaced).is_some()
-        });
+        let journaled = self.state.commits_after(self.database.id, table, self.at_ms, is_replaced);
         // Beyond the history only versions tell, and one commit may have advanced several partitions.
         let advanced = |now: &Partition| match restored.get(&now.name.to_lowercase()) {
             Some(old) if self.is_own && old.id == now.id.0 && !one.without_rows => {
@@ -66,13 +68,15 @@ impl<'a> InPlace<'a> {
             }
             _ => u64::from(now.visible_version > FIRST_VERSION && now.visible_ms > self.at_ms),
         };
-        let (bound, count) =
-            match self.state.window_start_ms(self.database.id, table.id, coffer_stdx::time::now_ms()) <= self.at_ms {
-                true => ("", journaled),
-                false => {
-                    ("at least ", table.partitions.values().filter(is_replaced).map(advanced).fold(journaled, u64::max))
-                }
-            };
+        let (bound, count) = match self.state.window_start_ms(self.database.id, table.id, coffer_stdx::time::now_ms())
+            <= self.at_ms
+        {
+            true => ("", journaled),
+            false => (
+                "at least ",
+                table.partitions.values().filter(|now| is_replaced(&now.name)).map(advanced).fold(journaled, u64::max),
+            ),
+        };
         (count > 0).then(|| format!("{bound}{count} in table '{}'", table.name))
     }
 }

@@ -30,8 +30,8 @@ pub(super) fn statements(database: &str, repository: &str, table: &Table, bin: &
             html! { @if let Some(user) = row.optional("User") { (text::wrap(user)) } @else { span.muted { "the cluster" } } },
             html! {
                 div.buttons {
-                    @if row.get("Kind") == "DELETE" {
-                        (layout::link_button("/deleted", &[query[0], ("table", &named), ("time", row.get("Time"))], "Put the rows back", &subject))
+                    @if let Some(table) = row.optional("TableNow").filter(|_| row.get("Kind") == "DELETE") {
+                        (layout::link_button("/deleted", &[query[0], ("table", table), ("time", row.get("Time"))], "Put the rows back", &subject))
                     }
                     @if bin.rows().any(|entry| was_dropped_by(entry, row)) { (layout::link_button("/undo", &query[..1], "Recover from the recycle bin", &subject)) }
                     @else { (layout::link_button("/moment", &query, "Go back to just before", &subject)) }
