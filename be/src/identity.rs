@@ -29,8 +29,8 @@ impl Identity {
             return Ok(());
         }
         Err(Error::unavailable(format!(
-            "a call for backend {intended} has reached backend {own}; check the name servers. If the machine has a new \
-             address, run ALTER SYSTEM DROPP BACKEND \"{own}\""
+            "a call for backend {intended} has reached backend {own}; check the name servers, and that each machine has its own \
+             data directories. If one machine was added under two names, drop the name that has no replicas"
         )))
     }
 

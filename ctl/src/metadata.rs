@@ -16,6 +16,7 @@ use std::time::Duration;
 
 /// An image ends with a section of this size, and that with the BLAKE3 of all bytes before the section.
 const END_BYTES: u64 = 49;
+const NOT_SUPPORTED: u16 = 1235;
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 const TEMPORARY_PREFIX: &str = ".coffer-export-";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
@@ -77,7 +78,11 @@ async fn series(session: &mut Session) -> Result<String> {
 }
 
 async fn download(login: Login, file: &mut File) -> Result<u64> {
-    let mut rows = in_time(Session::new(login).stream("ADMIN EXPORT METADATA")).await?;
+    let mut rows =
+        in_time(Session::new(login).stream("ADMIN EXPORT METADATA")).await.map_err(|error| match error.number() {
+            NOT_SUPPORTED => Error::not_supported("this frontend runs an earlier release; connect to an upgraded one"),
+            _ => error,
+        })?;
     while let Some(row) = in_time(rows.next()).await? {
         row.values().flatten().try_for_each(|bytes| file.write_all(bytes))?;
     }

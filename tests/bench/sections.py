@@ -55,6 +55,8 @@ ALL = [
     Section("failover", f"{BENCH} failover", only_tables=True),
     Section("catalog", f"{BENCH} catalog --tablets 1000000"),
     Section("cutover", f"{BENCH} cutover --rounds 3", "s3"),
+    Section("migration", "tests/bench/migration standby passes"),
+    Section("migration-aged", "tests/bench/migration cutover --days 30"),
     Section("broker-load", f"{BENCH} broker-load --scale 0.5"),
     Section("import", f"{BENCH} import --rows 500000"),
     Section("import-large", f"{BENCH} import --rows 10000000 --rounds 1 --no-peer"),

@@ -97,7 +97,7 @@ fn frontends(rows: &[Row], links: &[Row]) -> Vec<Finding> {
     let voters = rows.iter().filter(|row| row.get("Role") != "OBSERVER").count();
     if voters > 0 && voters < 3 {
         let advice = "run three frontends on separate machines to survive the loss of one; until then, save the \
-                      metadata with `coffer-fe export`";
+                      metadata with `cofferctl metadata export`";
         findings.push(Finding::warning("nodes", "frontends", format!("voting members: {voters}"), advice));
     } else if voters > 0 && voters % 2 == 0 {
         let advice = "use an odd number, since the extra voter adds no fault tolerance: add a frontend or make one \
@@ -111,8 +111,8 @@ fn backend(row: &Row, shown: &ClusterStatus) -> Vec<Finding> {
     let about = format!("backend {}", at(row, "HeartbeatPort"));
     if !is_true(row.get("Alive")) {
         let found = format!("down, with {} replicas: {}", row.get("TabletNum"), row.get("ErrMsg"));
-        let advice = "run systemctl status coffer-be on its host; if it is permanently lost, run ALTER SYSTEM DROPP \
-                      BACKEND";
+        let advice = "run systemctl status coffer-be on its host; if it is permanently lost, or was added again under a new \
+                      address, run ALTER SYSTEM DROPP BACKEND";
         let are_all_down = shown.backends.len() > 1 && !shown.backends.iter().any(|row| is_true(row.get("Alive")));
         let advice = if are_all_down {
             "no backend answers; check the network with SHOW PROC \"/links\", and run systemctl status coffer-be"

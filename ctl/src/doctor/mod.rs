@@ -99,7 +99,7 @@ pub(crate) fn unanswered(login: &Login, error: &Error) -> Finding {
     let advice = if insecure {
         "the frontend requires TLS; pass the cluster's CA certificate with --ca ca.pem"
     } else if error.kind() == coffer_stdx::ErrorKind::Denied {
-        "pass --user, and put the password in the environment variable COFFER_PASSWORD"
+        "pass --user with an account that has ADMIN, and put the password in the environment variable COFFER_PASSWORD"
     } else if error.reason() == Some(Reason::NoLeader) {
         "a majority of the frontends must be running; check each of them, and see section 9 of the guide"
     } else {

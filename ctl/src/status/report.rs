@@ -172,7 +172,7 @@ impl Report {
             (bad @ 1.., _) => format!("No. At risk: {bad} of {total} database(s)."),
             (_, doubtful @ 1..) => format!("In doubt: {doubtful} of {total} database(s)."),
             _ if level > Level::Ok => "Something needs attention.".to_owned(),
-            _ if total == 0 => "There are no tables to back up yet.".to_owned(),
+            _ if total == 0 => "There are no tables to back up in this cluster.".to_owned(),
             _ => format!("Yes. {total} database(s) have a current backup with no known damage."),
         };
         Report {

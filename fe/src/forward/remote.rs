@@ -17,6 +17,10 @@ use std::time::Duration;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
+/// A variable in each request, which says that this frontend implements the property `wait`. Releases up to 0.3.0 would
+/// forward such a statement, and answer their client as soon as the job has started.
+pub(super) const CAN_WAIT: &str = "forwarder_can_wait";
+
 pub(super) struct Target<'a> {
     pub id: NodeId,
     pub address: &'a str,
@@ -102,7 +106,12 @@ fn message(
         host: session.host.clone(),
         database: session.database.clone(),
         account: session.account.clone(),
-        variables: session.variables.clone().into_iter().collect::<HashMap<_, _>>(),
+        variables: session
+            .variables
+            .clone()
+            .into_iter()
+            .chain([(CAN_WAIT.to_owned(), String::new())])
+            .collect::<HashMap<_, _>>(),
         wait_ms: (wait.as_millis() as u64).max(1),
     }
 }

@@ -1,5 +1,6 @@
 //! The leader's gRPC service for followers.
 
+use super::remote::CAN_WAIT;
 use super::route::{self, Place};
 use super::{Attempt, here};
 use crate::exec::{self, Answer, Context, RowSet, Session};
@@ -7,6 +8,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_raft::Leader;
 use coffer_fe_raft::service::check;
+use coffer_fe_sql::ast::AnyStatement;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::ids::BackendId;
 use coffer_proto::status::{to_status, to_wire};
@@ -41,6 +43,10 @@ impl Service {
             Err(error) => return (Attempt::Answered(Err(error)), false),
         };
         let mut session = session(&request);
+        if session.variables.remove(CAN_WAIT).is_none() && matches!(statement, AnyStatement::Wait(_)) {
+            let text = "Cannot wait: the frontend that you are connected to runs an earlier release. Connect to an upgraded one";
+            return (Attempt::Answered(Err(Error::not_supported(text))), false);
+        }
         let had_database = session.database.is_some();
         // 0 comes from older frontends, which do not send a wait time.
         let wait = match request.wait_ms {

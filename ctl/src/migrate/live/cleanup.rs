@@ -12,7 +12,7 @@ use crate::sql::Row;
 use coffer_proto::messages::NO_INFO_FILE;
 use coffer_stdx::Result;
 use futures::FutureExt;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep};
@@ -28,8 +28,9 @@ const PAUSE_FACTOR: u32 = 10;
 pub(super) struct Sweeper {
     listings: Periodic,
     prunes: Periodic,
-    /// The labels of the last listing that no database has taken for its own yet.
-    listed: Mutex<BTreeSet<String>>,
+    /// The labels of the last listing that no database has taken for its own yet. Each says whether its snapshot is known
+    /// to lack a migration's mark.
+    listed: Mutex<BTreeMap<String, bool>>,
     /// The labels that the next sweep drops.
     queued: Mutex<BTreeSet<String>>,
     has_work: Notify,
@@ -83,7 +84,7 @@ impl Sweeper {
     }
 
     async fn queue_obsolete(&self, link: &mut Link) -> Result<()> {
-        let Link { source, target, request, claim, latest_label, written, .. } = link;
+        let Link { source, target, request, claim, latest_label, label_prefix, written, .. } = link;
         let (show, mut listed) = (format!("SHOW SNAPSHOT ON `{}`", request.repository), self.listed.lock().await);
         // A new listing has them again, and a long outage must not make this grow.
         if written.len() > MAX_KNOWN_LABELS {
@@ -95,14 +96,17 @@ impl Sweeper {
                 .await?
                 .iter()
                 .filter(|row| is_droppable(row))
-                .map(|row| row.get("Snapshot").to_owned())
+                .map(|row| (row.get("Snapshot").to_owned(), row.cells().contains(&("Purpose".to_owned(), None))))
                 .collect();
         }
         // Check who owns the standby database only after listing. A newer `migrate` process takes ownership before its
         // first backup, so if this process is still the owner, no listed snapshot belongs to a newer one.
         let standby = target.properties(&request.database).await?;
         let is_taken = matches!(claim.obstacle(&standby), Some(Obstacle::Cutover | Obstacle::Superseded));
-        written.extend(listed.extract_if(.., |label| is_obsolete(label, &standby, latest_label)));
+        let own = listed.extract_if(.., |label, is_unmarked| {
+            is_obsolete(label, &standby, latest_label) && (!*is_unmarked || is_generated(label, label_prefix))
+        });
+        written.extend(own.map(|(label, _)| label));
         drop(listed);
         // Drop nothing while the target restores: a restore from a READ ONLY repository cannot lease its snapshot.
         if is_taken || target.running_job(&request.database).await?.is_some_and(|job| job.starts_with("RESTORE")) {
@@ -148,6 +152,11 @@ fn is_obsolete(label: &str, standby: &Properties, latest: &str) -> bool {
     is_ours && label != latest && label != get(standby, STANDBY_SNAPSHOT)
 }
 
+/// Whether a label has exactly the form that a pass gives it. Releases up to 0.3.0 did not mark their snapshots.
+fn is_generated(label: &str, prefix: &str) -> bool {
+    matches!(Vec::from_iter(label.rsplitn(3, '_'))[..], [end, id, start] if start == prefix && end.len() == id.len() && end.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -160,5 +169,9 @@ mod tests {
         let obsolete: Vec<&str> = labels.into_iter().filter(|label| is_obsolete(label, &standby, "m_id_3")).collect();
         assert_eq!(obsolete, ["m_id_1", "other_start_id_0"]);
         assert!(!is_obsolete("m__1", &Properties::new(), ""));
+        assert_eq!(
+            ["m_0a_1b", "keep_m_0a_1b", "m_0a_my", "m_0a_1"].map(|label| is_generated(label, "m")),
+            [true, false, false, false]
+        );
     }
 }

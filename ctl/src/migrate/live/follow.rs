@@ -147,7 +147,9 @@ impl Follower<'_> {
                 }
             }
         };
+        let mut is_cut_over = false;
         if let Ok(standby) = inspect(&mut link.target, &name).await {
+            is_cut_over = link.claim.obstacle(&standby) == Some(Obstacle::Cutover);
             self.display.observe(&name, standby);
         }
         let succeeded = passed.is_ok();
@@ -158,6 +160,7 @@ impl Follower<'_> {
                     self.print_left_behind(link, CopiedExtras { accounts, labels: true }).await;
                 }
             }
+            Err(_) if is_cut_over => self.display.show(&name, Event::Waiting),
             Err(error) => self.display.show(&name, Event::Failed { error: error.to_string() }),
         }
         if link.claim.held {
