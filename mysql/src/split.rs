@@ -123,7 +123,8 @@ mod tests {
         fn arbitrary_input_does_not_panic(sql in r#"([a-z;?'"`\\#*/! \n-]|é|\PC){0,60}"#) {
             for statement in statements(&sql) {
                 prop_assert!(!statement.is_empty());
-                prop_assert_eq!(statements(statement), vec![statement]);
+                // Two dashes are a comment at the end of the text, but not before a semicolon.
+                prop_assert!(statement.ends_with("--") || statements(statement) == [statement]);
             }
         }
     }

@@ -49,7 +49,7 @@ async fn a_statement_waits_through_a_failover_and_reports_what_went_wrong() -> O
     site.cluster.until_alive().await?;
     db.moments(&["INSERT INTO t (k) VALUES (1), (2000)", "TRUNCATE TABLE t", "INSERT INTO t (k) VALUES (3)"]).await?;
     let restored = db.sql().query(&format!("RESTORE DATABASE d FROM d {WAIT}")).await?;
-    assert!(restored[0].get("Message").contains("were 3 in table 't'"), "{restored:?}");
+    assert!(restored[0].get("Message").contains(": 3 in table 't'"), "{restored:?}");
     assert_eq!(contents(db.sql()).await?, before);
     db.files("packs").iter().try_for_each(|pack| std::fs::write(pack, "rot"))?;
     db.check_refused(&format!("VERIFY REPOSITORY d {WAIT}"), "damaged object").await?;

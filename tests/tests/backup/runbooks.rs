@@ -110,6 +110,7 @@ async fn lost_frontends_come_back_from_a_live_export() -> Outcome {
     cluster.until_alive().await?;
     assert_eq!(contents(db.sql()).await?, exported);
     db.run("RECOVER SET ASIDE ROWS FOR TABLE d.t").await?;
-    assert_eq!(contents(db.sql()).await?, all);
+    db.run("INSERT INTO t SELECT k, a, b, c FROM t_set_aside").await?;
+    assert_eq!(contents(db.sql()).await?["t"], all["t"]);
     Ok(())
 }

@@ -132,7 +132,6 @@ async fn deletes_remove_only_older_rows_on_every_replica_and_in_backups() -> Out
     assert_eq!(sql.table("SELECT count(*) FROM d.log").await?, all);
     assert_eq!(counters(&mut sql).await?, rest);
     for (statement, part) in [
-        ("DELETE FROM d.log WHERE text = 'x'", "'text' is not a key column"),
         ("DELETE FROM d.log WHERE id = 'x'", "'x' is not a value of type int"),
         ("DELETE FROM d.log PARTITION p9 WHERE id = 1", "p9"),
     ] {

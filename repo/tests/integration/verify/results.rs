@@ -216,7 +216,8 @@ async fn a_repair_keeps_readable_bytes_that_no_readable_manifest_names() {
     hide(&*store, &fixture, "-00.0.", true).await;
     let report =
         run_job(&repository, &everything(), &Replica { repository: &repository, sources: &HashMap::new() }).await;
-    assert!(report.unwrap().findings.iter().all(|finding| finding.object.contains("__manifest_")));
+    let findings = report.unwrap().findings;
+    assert!(findings.iter().any(|finding| finding.problem.contains("only an unreadable snapshot")), "{findings:?}");
     assert!(read().await == before);
 }
 

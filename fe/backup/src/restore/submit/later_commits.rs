@@ -47,7 +47,7 @@ impl<'a> InPlace<'a> {
         let counts = Vec::from_iter(selected.iter().zip(targets).filter_map(|(one, target)| self.count(one, target)));
         (!counts.is_empty()).then(|| {
             format!(
-                "the restore removes the commits after {}; when it was planned, those were {}",
+                "the restore removes the commits after {}: {}, and any made while it runs",
                 exact_time(self.at_ms),
                 listed(&counts)
             )
