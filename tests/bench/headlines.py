@@ -3,6 +3,7 @@
 import re
 from typing import NamedTuple
 
+import layout
 from tables import Row, Table
 
 
@@ -19,9 +20,9 @@ class Headline(NamedTuple):
             if found := next(rows, None):
                 table, row = found
                 table.rows.remove(row)
-                value = re.sub(r" \(median of .*\)", "", row.cells[1])
+                value = layout.ROUNDS.sub("", row.cells[1])
                 unit = "%" if row.target and "{}%" in shown else ""
-                taken.append(Row([shown.format(value)], row.target + unit, row.is_missed))
+                taken.append(Row([shown.format(value) + layout.tie_of(row)], row.target + unit, row.is_missed))
         return taken
 
 
@@ -29,11 +30,19 @@ RATES = {rf".* \(the fastest\) / {job} of big tablets": f"{job} {{}} x" for job 
 
 # By section.
 HEADLINES = {
-    "s3": Headline("Rate on S3, against the faster of s5cmd and rclone", RATES),
+    "s3": Headline("Rate on S3 over HTTPS, against the faster of s5cmd and rclone", RATES),
     "s3-latency": Headline("The same with 30 ms of latency and 20 MiB/s per connection", RATES),
     "hdfs": Headline("Rate on HDFS, against rclone", RATES),
-    "local-direct": Headline("Rate on a local directory, against `cp` and `sync`", RATES),
-    "local-broker": Headline("The same through a broker", RATES),
+    "local-broker": Headline("Rate on a local directory, against the faster of parallel `cp` and rclone", RATES),
+    "s3-direct": Headline("CPU time of a RESTORE from S3 without a broker, against s5cmd", {"CPU of RESTORE / .*": "{} x"}),
+    "users": Headline(
+        "A full BACKUP beside loads and queries that use half the CPU, against each alone",
+        {f"{what}, .* / .*": f"{what} {{}} x" for what in ("p99 of loads", "p99 of queries", "time of BACKUP")},
+    ),
+    "scale": Headline(
+        "CPU time with 200,000 tablets, against 20,000",
+        {f"CPU of {what}, .* / .*": f"{what} {{}} x" for what in ("a full BACKUP", "one small load")},
+    ),
     "one-percent": Headline(
         "An incremental backup after 1% new rows, against a full one",
         {"bytes, % of a full backup": "{}% of the bytes", "time, % of a full backup": "{}% of the time"},
@@ -50,5 +59,8 @@ HEADLINES = {
         "Rate with encryption, against that without",
         {"rate, encrypted BACKUP / plain BACKUP": "BACKUP {} x", "rate, encrypted RESTORE / plain RESTORE": "RESTORE {} x"},
     ),
-    "cutover": Headline("Write pause when a database of 2 GiB moves to another cluster", {"write pause, 2048 MiB": "{}"}),
+    "migration-aged": Headline("Write pause when 100 databases with 30 days of history move to another cluster", {"write pause": "{}"}),
 }
+# This row compares the sections s3 and s3-direct.
+BROKER_CPU = "CPU time of a RESTORE from S3 through a broker, against one without"
+MAX_BROKER_CPU = 1.25

@@ -1,6 +1,7 @@
 """Shortens a benchmark's tables for the page. A row that has a target is never left out."""
 
 import re
+import statistics
 
 from tables import FIGURES, Row, Table
 
@@ -9,11 +10,28 @@ from tables import FIGURES, Row, Table
 MINOR = re.compile(
     r"rows (restored.*|checked)|restored commits|snapshots retained|compactions on one backend|first BACKUP, .*"
     r"|repository, packs only|downloaded / copied from peers / reused|fe-\d+|.*, ratio to the rate with neither"
-    r"|.* at [\d,]+ / at [\d,]+|cp, parallel .*"
+    r"|.* at [\d,]+ / at [\d,]+"
 )
-# This table is shown only where it has a target.
-CPU = "CPU seconds per GiB"
 WARM_UP_TIMES = re.compile(r", which took [\d. ]+ s")
+ROUNDS = re.compile(r" \(median of [\d. ]+\)")
+# Ratios of times and rates within these bounds are noise. Those of bytes and requests are exact.
+TIE = (0.85, 1.15)
+RATIO = re.compile(r"(?!.*\b(bytes|requests)\b).*( / |rate over|times as)")
+
+
+def tie(ratio: str) -> str:
+    """What follows a ratio on the pages."""
+    found = re.fullmatch(r"(\d+(?:\.\d+)?)(?: x)?", ratio)
+    return ", a tie" if found and TIE[0] <= float(found[1]) <= TIE[1] else ""
+
+
+def tie_of(row: Row) -> str:
+    return tie(row.cells[1]) if RATIO.match(row.cells[0]) else ""
+
+
+def median(rounds: str) -> str:
+    """Of an even number of rounds, `cofferctl bench` also takes the higher one."""
+    return f"{statistics.median_high(map(float, rounds.split())):.2f}"
 
 
 def without_constant_size(table: Table) -> Table:
@@ -32,10 +50,12 @@ def settings_as_list(table: Table) -> Table:
 
 
 def shorten(tables: list[Table]) -> list[Table]:
-    tables = [settings_as_list(table) for table in tables if table.header[:1] != [CPU] or any(row.target for row in table.rows)]
+    tables = [settings_as_list(table) for table in tables]
     for table in tables:
         for row in table.rows:
-            row.cells = [WARM_UP_TIMES.sub("", cell) for cell in row.cells]
+            row.cells = [ROUNDS.sub("", WARM_UP_TIMES.sub("", cell)) for cell in row.cells]
+            row.cells = [median(cell) if name == "seconds" else cell for name, cell in zip(table.header, row.cells)]
+            row.cells[1] += tie_of(row)
         table.rows = [row for row in table.rows if row.shown_target() or not MINOR.fullmatch(row.cells[0])]
     short: list[Table] = []
     for table in (without_constant_size(table) for table in tables if table.rows):

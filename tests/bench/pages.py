@@ -1,20 +1,23 @@
-"""Writes one section's result into the two pages, and leaves the other sections as they are."""
+"""Writes one section's result into the two pages, the data file and the chart, and leaves the other sections as they are."""
 
 import re
 import sys
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
+import chart
+import data
 import layout
 import memory
 import tables
-from headlines import HEADLINES
+from headlines import BROKER_CPU, HEADLINES, MAX_BROKER_CPU
 from sections import Section
 
 SUMMARY, DETAILS = "benchmarks.md", "benchmark-details.md"
 # The details page names one machine in this sentence. Blocks name theirs only if it is another.
 USUAL_MACHINE = "The machine has {}, unless a block names another."
-PLACES = {"": "", "local": " on a local directory", "s3": " on S3", "hdfs": " on HDFS"}
+BROKER_AND_DIRECT = ("s3", "s3-direct")
+PLACES = {"": "", "local": " on a local directory", "s3": " on S3 over HTTPS", "hdfs": " on HDFS"}
 
 
 @dataclass
@@ -26,14 +29,6 @@ class Result:
     profile: str
     hardware: str
     error: str
-
-
-def judge(section: Section, found: list[tables.Table]) -> None:
-    """Applies the section's own limits to rows that came without a target."""
-    for row in (row for table in found for row in table.rows if not row.target):
-        for name, percent in section.percent_limits:
-            if row.cells[0] == name:
-                row.target, row.is_missed = f"at most {percent}%", float(row.cells[-1].rstrip("%")) > percent
 
 
 def replace(page: Path, pattern: str, text: str) -> None:
@@ -50,15 +45,38 @@ def write_headline(docs: Path, name: str, result: Result, found: list[tables.Tab
         print(f"warning: {name} printed {len(figures)} of its {len(headline.figures)} headline figures", file=sys.stderr)
     measured = "<br>".join(row.cells[0] for row in figures) or ("failed" if result.error else "not measured")
     targets = [row.shown_target() for row in figures]
-    build = f"[{result.commit}, {result.profile}]({DETAILS}#bench-{name})" + (f", `{result.options}`" if result.options else "")
-    row = tables.markdown_row([headline.title, measured, "<br>".join(targets) if any(targets) else "", build])
-    replace(docs / SUMMARY, rf"^\| {re.escape(headline.title)} \|.*", row)
+    write_row(docs, [headline.title, measured, "<br>".join(targets) if any(targets) else "", build_link(name, result)])
+
+
+def build_link(name: str, result: Result) -> str:
+    return f"[{result.commit}, {result.profile}]({DETAILS}#bench-{name})" + (f", `{result.options}`" if result.options else "")
+
+
+def write_row(docs: Path, cells: list[str]) -> None:
+    replace(docs / SUMMARY, rf"^\| {re.escape(cells[0])} \|.*", tables.markdown_row(cells))
+
+
+def write_broker_cpu(docs: Path, result: Result, measured: data.Data) -> None:
+    """The ratio needs both sections from the same build, machine and options."""
+    broker, direct = (
+        float(data.column(measured, name, "CPU seconds per GiB", "is").get("RESTORE, all Coffer processes", 0))
+        for name in BROKER_AND_DIRECT
+    )
+    terms = ("commit", "profile", "hardware", "options")
+    if not broker or not direct or any(measured["s3"][term] != measured["s3-direct"][term] for term in terms):
+        write_row(docs, [BROKER_CPU, "not measured", "", ""])
+        return
+    ratio, row = f"{broker / direct:.2f} x", tables.Row([], f"at most {MAX_BROKER_CPU}", broker / direct > MAX_BROKER_CPU)
+    write_row(docs, [BROKER_CPU, ratio + layout.tie(ratio), row.shown_target(), build_link("s3", result)])
 
 
 def write(docs: Path, section: Section, result: Result, output: str) -> None:
     found = [] if result.error else tables.parse(output, section.only_tables)
     memory.keep_highest(found)
-    judge(section, found)
+    measured = data.update(docs, section.name, asdict(result), found, output)
+    (docs / chart.FILE).write_text(chart.draw(measured))
+    if section.name in BROKER_AND_DIRECT:
+        write_broker_cpu(docs, result, measured)
     if section.name in HEADLINES:
         write_headline(docs, section.name, result, found)
     hardware = re.sub(r"\(R\)| Processor @", "", result.hardware)

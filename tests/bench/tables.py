@@ -9,11 +9,8 @@ HEADER = re.compile(r"\D*\S {2,}\D*\S {2,}\D*")
 TARGET_COLUMNS = {"wanted", "at most", "target"}
 VERDICTS = {"", "ok", "met", "MISSED"}
 TARGET = re.compile(r"(.*), target (.*): (met|MISSED)")
-# Single rounds and runs, single TPC-H queries, and what cargo and a test program say about themselves.
-DETAIL = re.compile(
-    r"round \d+\b|repository after run |Q\d+ |query +Coffer|.* MB/s, .*CPU|test result: | +(Blocking|Compiling|Finished|Running) "
-)
-TEST_NAME = re.compile(r"^test \S+ \.\.\. ")
+# Single rounds, which only the data file keeps.
+DETAIL = re.compile(r"round \d+\b|.* MB/s, .*CPU")
 FIGURES = ["measure", "result"]
 
 
@@ -90,13 +87,6 @@ def aligned_table(lines: list[str]) -> Table:
     return table_of(header, rows)
 
 
-def markdown_table(lines: list[str]) -> Table:
-    rows = [[cell.strip().replace(r"\|", "|") for cell in re.split(r"(?<!\\)\|", line)[1:-1]] for line in lines]
-    if len(lines) > 1 and "---" in lines[1]:
-        return table_of(rows[0], rows[2:])
-    return table_of(FIGURES if len(rows[0]) == len(FIGURES) else [], rows)
-
-
 def figure(line: str) -> Row | None:
     """Reads `name  value` or `name: value`."""
     row = Row([])
@@ -112,9 +102,7 @@ def caption(line: str) -> str:
 
 def parse(output: str, only_tables: bool) -> list[Table]:
     """Empty if the output has no figures."""
-    lines = [TEST_NAME.sub("", line).rstrip() for line in output.splitlines() if not DETAIL.match(line)]
-    if rows := [line for line in lines if line.startswith("|")]:
-        return [markdown_table(rows)]
+    lines = [line.rstrip() for line in output.splitlines() if not DETAIL.match(line)]
     tables = []
     for paragraph in "\n".join(lines).split("\n\n"):
         block = paragraph.strip("\n").splitlines()

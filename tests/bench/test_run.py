@@ -6,18 +6,22 @@ import re
 import shutil
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
 from collections import Counter
 from pathlib import Path
 from urllib.parse import urlencode, urlsplit
+from xml.etree import ElementTree
 
+import chart
+import data
 import layout
 import memory
 import pages
 import tables
-from headlines import HEADLINES
-from scenarios import bill
+from headlines import BROKER_CPU, HEADLINES
+from scenarios import bill, traffic
 from scenarios.report import MEMORY_LIMIT_MIB
 from scenarios.s3.api import texts
 from scenarios.s3.bucket import Bucket, Object
@@ -29,7 +33,7 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 STUB = """#!/bin/sh
 case $2 in
     ddl) echo 'commits  1'; exit 1 ;;
-    tablets) ;;
+    failover) ;;
     *) echo "size  $3 $4, target at most 2: MISSED" ;;
 esac
 """
@@ -38,6 +42,19 @@ ratio of times                                     is    wanted
 s5cmd up / BACKUP of big tablets                   7.71  at least 1.1  ok
 rclone up (the fastest) / BACKUP of big tablets    7.72  at least 1    ok
 s5cmd down (the fastest) / RESTORE of big tablets  0.07  at least 1.1  MISSED
+"""
+ROUNDS = """
+what                  size   seconds         median rate
+BACKUP, big tablets   12 MB  3.00 1.00 2.00  6.0 MB/s
+s5cmd, up             12 MB  2.20 2.10 9.00  5.5 MB/s
+
+ratio of times                                     is    wanted
+s5cmd up (the fastest) / BACKUP of big tablets     1.10  at least 1.3  MISSED
+s5cmd down (the fastest) / RESTORE of big tablets  1.21  at least 1.2  ok
+CPU of RESTORE / CPU of s5cmd down                 0.90
+
+CPU seconds per GiB            is    whole machine
+RESTORE, all Coffer processes  {:.2f}  9.00
 """
 
 
@@ -55,9 +72,9 @@ class Pages(unittest.TestCase):
     def blocks(self) -> dict[str, str]:
         return dict(re.findall(r"<!-- bench:(\S+) -->(.*?)<!-- /bench -->", self.details.read_text(), re.DOTALL))
 
-    def write(self, name: str, output: str, error: str = "") -> None:
+    def write(self, name: str, output: str, error: str = "", commit: str = "abc") -> None:
         [section] = [section for section in ALL if section.name == name]
-        pages.write(self.work, section, pages.Result("command", "", "abc", "debug", "a machine", error), output)
+        pages.write(self.work, section, pages.Result("command", "", commit, "debug", "a machine", error), output)
 
     def run_stub(self, *more: str) -> int:
         stub = self.work / "cofferctl"
@@ -68,19 +85,19 @@ class Pages(unittest.TestCase):
 
     def test_a_run_changes_only_its_sections_and_names_their_build(self) -> None:
         before = self.blocks()
-        self.assertEqual(self.run_stub("--commit=a", "--profile=release", "--options=--tablets 7", "ddl", "tablets", "catalog"), 1)
-        self.assertEqual(self.run_stub("--commit=b", "--profile=debug", "console"), 0)
+        self.assertEqual(self.run_stub("--commit=a", "--profile=release", "--options=--rows 7 --rounds 1", "ddl", "failover", "import"), 1)
+        self.assertEqual(self.run_stub("--commit=b", "--profile=debug", "unchanged"), 0)
         changed = {name: block for name, block in self.blocks().items() if block != before[name]}
-        self.assertEqual(changed.keys(), {"ddl", "tablets", "catalog", "console"})
+        self.assertEqual(changed.keys(), {"ddl", "failover", "import", "unchanged"})
         self.assertIn("failed (a, release", changed["ddl"])
-        self.assertIn("failed (a, release", changed["tablets"])
-        self.assertIn("- size: --tablets 7 (target: at most 2, **missed**)", changed["catalog"])
-        self.assertIn("(b, debug", changed["console"])
+        self.assertIn("failed (a, release", changed["failover"])
+        self.assertIn("- size: --rows 7 (target: at most 2, **missed**)", changed["import"])
+        self.assertIn("(b, debug", changed["unchanged"])
         self.assertEqual(self.summary.read_text(), (DOCS / pages.SUMMARY).read_text())
 
         shutil.copy(DOCS / pages.DETAILS, self.work)
         self.assertEqual(self.run_stub("--commit=b", "--profile=debug", "--only-page"), 0)
-        self.assertEqual(self.blocks(), before | {"console": changed["console"]})
+        self.assertEqual(self.blocks(), before | {"unchanged": changed["unchanged"]})
 
     def test_the_page_states_the_usual_machine_and_the_memory_target(self) -> None:
         self.assertRegex(self.details.read_text(), pages.USUAL_MACHINE.format(".+"))
@@ -92,7 +109,7 @@ class Pages(unittest.TestCase):
         self.assertIn("(abc, debug)", self.blocks()["ddl"])
 
     def test_prebuilt_programs_need_a_profile(self) -> None:
-        self.assertEqual(self.run_stub("--commit=a", "console"), 2)
+        self.assertEqual(self.run_stub("--commit=a", "unchanged"), 2)
 
     def test_headline_figures_move_to_the_summary(self) -> None:
         self.write("s3-latency", TRANSFER)
@@ -106,15 +123,31 @@ class Pages(unittest.TestCase):
             self.write(section.name, "", "it broke")
         self.assertEqual(self.summary.read_text().count("| failed |"), len(HEADLINES))
 
-    def test_a_section_can_supply_a_target(self) -> None:
-        self.write("million-tablets", "| measure | full | ratio |\n|---|---|---|\n| seconds | 2 | 15.1% |\n")
-        self.assertIn("| 15.1% | at most 15%, **missed** |", self.blocks()["million-tablets"])
+    def test_rounds_go_to_the_data_file_and_medians_to_the_page_and_the_chart(self) -> None:
+        self.write("s3", ROUNDS.format(3))
+        self.write("ddl", "round 1: 7 s\ntime: 2 s (median of 7 2 1)")
+        self.assertIn("| BACKUP, big tablets | 2.00 | 6.0 MB/s |", self.blocks()["s3"])
+        self.assertTrue(self.blocks()["ddl"].endswith(")\n\n- time: 2 s\n\n"))
+        self.assertIn("| BACKUP 1.10 x, a tie<br>RESTORE 1.21 x |", self.summary.read_text())
+        for rounds in ("3.00 1.00 2.00", "round 1: 7 s", "7 2 1"):
+            self.assertIn(rounds, (self.work / data.FILE).read_text())
+        drawn = set(ElementTree.parse(self.work / chart.FILE).getroot().itertext())
+        self.assertLessEqual({"Coffer", "s5cmd", "5.5 MB/s", "BACKUP: 1.10 x the fastest other tool, a tie"}, drawn)
+        self.write("s3", "", "it broke")
+        self.assertNotIn("s5cmd", (self.work / chart.FILE).read_text())
 
-    def test_headlines_have_enough_rounds(self) -> None:
-        # undo-loss repeats its loss 20 times instead, and the aged fleet recovers once from each repository.
-        for section in (section for section in ALL if section.name in HEADLINES.keys() - {"undo-loss", "fleet-site-b"}):
-            [rounds] = re.findall(r"--rounds (\d+)", section.command)
-            self.assertGreaterEqual(int(rounds), 5 if section.name in ("hdfs", "s3-latency") else 3, section.name)
+    def test_the_cost_of_a_broker_needs_both_sections_from_one_build(self) -> None:
+        self.write("s3", ROUNDS.format(3))
+        self.write("s3-direct", ROUNDS.format(2))
+        self.assertIn(f"{BROKER_CPU} | 1.50 x | at most 1.25, **missed** |", self.summary.read_text())
+        self.write("s3", ROUNDS.format(3), commit="other")
+        self.assertIn(f"{BROKER_CPU} | not measured |", self.summary.read_text())
+
+    def test_headlines_have_five_rounds(self) -> None:
+        # undo-loss repeats its loss 20 times instead, and the others take too long.
+        repeated = HEADLINES.keys() - {"undo-loss", "fleet-site-b", "scale", "migration-aged"}
+        for section in (section for section in ALL if section.name in repeated):
+            self.assertIn("--rounds 5", section.command)
 
 
 class Tables(unittest.TestCase):
@@ -143,17 +176,37 @@ class Tables(unittest.TestCase):
 
     def test_settings_become_a_list(self) -> None:
         output = "setting           of      value\nparallel uploads  rclone  24\nparallel uploads  cp      1\n"
-        self.assertEqual(convert(output, True), "- rclone, parallel uploads: 24")
+        self.assertEqual(convert(output, True), "- rclone, parallel uploads: 24\n- cp, parallel uploads: 1")
 
     def test_a_shared_size_becomes_the_caption(self) -> None:
         output = "what  size  seconds\na     1 MB  2\nb     1 MB  3\n"
-        self.assertEqual(convert(output, True), "1 MB:\n\n- a: 2\n- b: 3")
+        self.assertEqual(convert(output, True), "1 MB:\n\n- a: 2.00\n- b: 3.00")
 
-    def test_the_output_of_a_test_program_is_read(self) -> None:
-        expected = "- time: 3 s"
-        self.assertEqual(convert("running 1 test\n| time | 3 s |\ntest result: ok. 1 passed\n", False), expected)
-        self.assertEqual(convert("     Running unittests a\n\nrunning 1 test\ntest a::b ... time: 3 s\nok\n", False), expected)
-        self.assertEqual(convert("running 0 tests\n\ntest result: ok. 0 passed\n", False), "")
+    def test_only_close_ratios_of_times_are_ties(self) -> None:
+        for line in ("a / b: 0.85", "a / b: 1", "a / b: 1.15 x", "export rate over import rate: 0.928"):
+            self.assertEqual(convert(line, False), f"- {line}, a tie")
+        for line in ("a / b: 0.84", "a / b: 1.16", "a / b: > 1.00", "packs: 1", "bytes of a / of b: 1.01"):
+            self.assertEqual(convert(line, False), f"- {line}")
+
+
+class Traffic(unittest.TestCase):
+    def test_a_stall_neither_stops_requests_nor_hides_their_wait(self) -> None:
+        answer = threading.Event()
+
+        def stall(_: int) -> None:
+            answer.wait()
+
+        with contextlib.closing(traffic.Traffic(stall, seed=0)) as requests:
+            with requests.running(1000):
+                while len(requests.sent) < 3 * traffic.CLIENTS:
+                    time.sleep(0.01)
+            time.sleep(0.1)
+            answer.set()
+            self.assertGreaterEqual(min(requests.take_latencies()), 0.1)
+
+    def test_a_percentile_is_a_sample(self) -> None:
+        self.assertEqual(traffic.percentile(list(range(500, 0, -1)), 99), 495)
+        self.assertEqual(traffic.percentile([7], 99), 7)
 
 
 class Bill(unittest.TestCase):

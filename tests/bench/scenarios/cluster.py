@@ -20,6 +20,8 @@ from typing import Any
 
 import pymysql  # type: ignore[import-untyped, unused-ignore]
 
+from .command import Setting
+
 HOST = "127.0.0.1"
 # Below the ports of the tests and of outgoing connections.
 PORTS = range(15_000, 20_000)
@@ -56,6 +58,7 @@ class Cluster:
         self.phase = self.first_frontend = ""
         # The number of statements so far that do more than read.
         self.changes = 0
+        self.settings: list[Setting] = []
 
     def start(self, backends: int, broker: bool, health_check: bool) -> None:
         (self.root / "secret").touch(mode=0o600)
@@ -92,7 +95,9 @@ class Cluster:
             "cluster_secret_file": self.root / "secret",
             "local_roots": [self.repository.parent],
         }
-        config.write_text("".join(f"{key} = {json.dumps(value, default=str)}\n" for key, value in options.items()))
+        values = {key: json.dumps(value, default=str) for key, value in options.items()}
+        values |= {key: value for program, key, value in self.settings if program == node.split("-")[0]}
+        config.write_text("".join(f"{key} = {value}\n" for key, value in values.items()))
         (self.root / node).mkdir()
         self.launch(node)
         return address
@@ -186,6 +191,10 @@ class Cluster:
 
         self.wait_for(f"the last job of {show}", has_finished)
 
+    def full_backup(self, label: str, repository: str) -> None:
+        """Waits in the statement, because polling would cost CPU time."""
+        self.sql(f'BACKUP SNAPSHOT shop.{label} TO {repository} PROPERTIES ("type" = "full", "wait" = "true")')
+
     def restore(self, source: str = "DATABASE shop FROM safe") -> None:
         self.sql(f'RESTORE {source} PROPERTIES ("force_download" = "true", "replication_num" = "1")')
         self.wait_for_job("SHOW BRIEF RESTORE FROM shop")
@@ -223,6 +232,7 @@ class Site:
     def __init__(self, programs: Path, work: Path, ports: range = PORTS) -> None:
         self.programs, self.work, self.timeout_s = programs, work, TIMEOUT_S
         self.peaks_mib: dict[str, float] = {}
+        self.settings: list[Setting] = []
         self.port_range, self.ports, self.lock = ports, itertools.cycle(ports), threading.Lock()
 
     def port(self) -> int:
@@ -245,6 +255,7 @@ class Site:
         """A new cluster. Afterwards it is killed and its disks are deleted."""
         root = Path(tempfile.mkdtemp(prefix="cluster-", dir=self.work))
         cluster = Cluster(self.programs, root, repository, self.port, self.timeout_s)
+        cluster.settings = self.settings
         try:
             cluster.start(backends, broker, health_check)
             if attach:

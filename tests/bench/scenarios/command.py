@@ -3,6 +3,7 @@
 import argparse
 import importlib
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -14,6 +15,8 @@ from pathlib import Path
 from . import report
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/coffer-target"))
+# A program, a key of its configuration file, and a value in TOML.
+Setting = tuple[str, str, str]
 
 
 def positive(text: str) -> int:
@@ -28,6 +31,12 @@ def programs(text: str) -> Path:
     return Path(text)
 
 
+def setting(text: str) -> Setting:
+    if not (found := re.fullmatch(r"(fe|be|broker):([\w.]+) *= *(.+)", text)):
+        raise argparse.ArgumentTypeError("expected fe, be or broker, a colon and a line of TOML, such as be:upload_workers=2")
+    return found[1], found[2], found[3]
+
+
 def parser(description: str | None, *numbers: tuple[str, int, str]) -> argparse.ArgumentParser:
     """The common options, and a numeric one for each name, default and meaning."""
     options = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -37,6 +46,7 @@ def parser(description: str | None, *numbers: tuple[str, int, str]) -> argparse.
     add("--dir", help="where the files of the run go, up to six times any --mib; removed at the end")
     add("--venv", type=Path, default=TARGET / "bench-clients", help="Python environment of its own; made when it is missing")
     add("--ports", type=positive, nargs=2, metavar=("FIRST", "END"), help="the range of ports for the clusters")
+    add("--set", type=setting, action="append", default=[], metavar="PROGRAM:KEY=VALUE", help="a line for fe, be or broker.toml")
     for name, default, meaning in numbers:
         add(f"--{name}", type=positive, default=default, help=f"{meaning} (default {default})")
     return options
@@ -65,6 +75,7 @@ def run(options: argparse.ArgumentParser, scenarios: Sequence[str]) -> None:
     for name in args.scenarios or scenarios:
         with tempfile.TemporaryDirectory(prefix="coffer-bench-", dir=args.dir) as work:
             site = Site(args.bin, Path(work).resolve(), range(*args.ports) if args.ports else PORTS)
+            site.settings = args.set
             importlib.import_module(f"scenarios.{name}").run(site, args)
         for program, mib in sorted(site.peaks_mib.items()):
             report.peak_memory(program, mib)

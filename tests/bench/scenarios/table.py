@@ -46,13 +46,18 @@ class Table:
 
     def load(self, rows: int = 1, row_bytes: int = SMALL_ROW_BYTES, partition: int = 0) -> None:
         """One commit. Threads may call this concurrently."""
+        self.load_partitions([partition], rows, row_bytes)
+
+    def load_partitions(self, partitions: Sequence[int], rows: int, row_bytes: int = SMALL_ROW_BYTES) -> None:
+        """One commit, with the same rows for each partition."""
         first, offset = next(self.first_keys), random.randrange(NOISE_BYTES)
         keys = range(first, first + rows)
         starts = ((offset + n * row_bytes) % (NOISE_BYTES - row_bytes) for n in range(rows))
         texts = [self.noise[start : start + row_bytes] for start in starts]
-        body = b"".join(b"%d\t%d\t%b\n" % (partition, *row) for row in zip(keys, texts))
+        body = b"".join(b"%d\t%d\t%b\n" % (partition, *row) for partition in partitions for row in zip(keys, texts))
         self.cluster.stream_load(self.database, self.name, body)
-        self.loads.append((partition, Digest(rows, sum(keys), rows * row_bytes, max(texts).decode())))
+        digest = Digest(rows, sum(keys), rows * row_bytes, max(texts).decode())
+        self.loads.extend([(partition, digest) for partition in partitions])
 
     def expected(self, partition: int | None = None) -> Digest:
         """The digest of the rows loaded so far."""
@@ -68,6 +73,12 @@ class Table:
         *numbers, text = row.values()
         found = (*(int(number or 0) for number in numbers), text)
         require(found == expected, f"wrong rows in {self.name}{where}: found {found}, expected {expected}")
+
+    def check_backup(self, label: str, repository: str) -> None:
+        """Replaces the table with that of a snapshot, which must have all its rows."""
+        self.cluster.sql(f"DROP TABLE {self.database}.{self.name} FORCE")
+        self.cluster.restore(f"SNAPSHOT {self.database}.{label} FROM {repository} ON ({self.name})")
+        self.check(self.cluster, self.expected())
 
     def stored_bytes(self) -> int:
         """The size of the tablets, each of which must have had one load."""
