@@ -47,8 +47,11 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
         timeout: common::UP_TIMEOUT_S,
     };
     let root = common::open_store(&args.storage.location, &args.storage.properties)?;
-    // Disable compaction, so that all tools transfer the same files.
-    let (home, state) = cluster::create(&up, true).await?;
+    // Compaction would merge the many small files that the hard-link measurement needs.
+    let without_compaction = args.tablets > 0 && args.links > 0;
+    let mut report = Report::new(Duration::from_secs(args.peer_limit));
+    report.settings.extend(without_compaction.then(common::no_compaction_row));
+    let (home, state) = cluster::create(&up, without_compaction).await?;
     let run = format!("bench-backup-{}", std::process::id());
     let measured = interrupt::run_until_signal(async {
         let login = Login::root(state.mysql()?);
@@ -62,7 +65,7 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
             root: Arc::clone(&root),
             run: run.clone(),
             peers,
-            report: Report::new(Duration::from_secs(args.peer_limit)),
+            report,
         };
         stage.prepare(&properties).await?;
         if args.tablets > 0 {

@@ -77,15 +77,7 @@ impl Files {
                 let tablet = tablet.context(|| format!("list {}", root.display()))?;
                 let links = target.join(tablet.file_name());
                 std::fs::create_dir_all(&links).context(|| format!("create {}", links.display()))?;
-                let path = tablet.path().join("meta");
-                let meta = std::fs::read(&path).context(|| format!("read {}", path.display()))?;
-                let names = file_names(&meta).ok_or_else(|| {
-                    Error::not_supported(format!(
-                        "{} has an unknown format; use the same release for coffer-bench and coffer-be",
-                        path.display()
-                    ))
-                })?;
-                for name in &names {
+                for name in &current_names(&tablet.path())? {
                     fsx::link(&tablet.path().join(name), &links.join(name))?;
                 }
             }
@@ -162,9 +154,13 @@ pub(crate) fn evict(dir: &Path) -> Result<()> {
 
 /// The arguments with which `cp` copies the contents of the directory `from` to `to`.
 pub(crate) fn cp_arguments(from: &Path, to: &Path) -> Vec<String> {
-    // A clone moves no bytes. Forbid it only where it is possible, because that also turns off `copy_file_range`.
-    let reflink = if can_clone(from) { "--reflink=never" } else { "--reflink=auto" };
-    vec!["-r".to_owned(), reflink.to_owned(), format!("{}/.", from.display()), to.display().to_string()]
+    vec!["-r".to_owned(), cp_reflink(from).to_owned(), format!("{}/.", from.display()), to.display().to_string()]
+}
+
+/// A clone moves no bytes. This option forbids it only where it is possible, because that also turns off
+/// `copy_file_range`.
+pub(crate) fn cp_reflink(from: &Path) -> &'static str {
+    if can_clone(from) { "--reflink=never" } else { "--reflink=auto" }
 }
 
 /// Whether files on the file system of `dir` can share their blocks, as on Btrfs and XFS.
@@ -173,6 +169,18 @@ fn can_clone(dir: &Path) -> bool {
         (Ok(one), Ok(other)) => rustix::fs::ioctl_ficlone(&one, &other).is_ok(),
         _ => false,
     }
+}
+
+/// The data files of the tablet in this directory, without those that compaction has replaced.
+pub(crate) fn current_names(tablet: &Path) -> Result<Vec<String>> {
+    let path = tablet.join("meta");
+    let meta = std::fs::read(&path).context(|| format!("read {}", path.display()))?;
+    file_names(&meta).ok_or_else(|| {
+        Error::not_supported(format!(
+            "{} has an unknown format; use the same release for coffer-bench and coffer-be",
+            path.display()
+        ))
+    })
 }
 
 /// The data files that a tablet's meta file lists.

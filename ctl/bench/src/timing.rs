@@ -45,3 +45,7 @@ pub(crate) fn synced(rounds: &[Timing]) -> Vec<Duration> {
 pub(crate) fn unsynced(rounds: &[Timing]) -> Vec<Duration> {
     rounds.iter().map(|round| round.unsynced).collect()
 }
+
+pub(crate) fn cpu_times(rounds: &[Timing], part: fn(&Cpu) -> Duration) -> Vec<Duration> {
+    rounds.iter().map(|round| part(&round.cpu)).collect()
+}

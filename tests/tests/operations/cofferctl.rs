@@ -350,10 +350,9 @@ async fn the_backup_benchmark_completes_and_cleans_up() -> Outcome {
     }
     assert!(said.contains("table many: 60 files"), "{said}");
     for (row, cell) in [
-        ("cp up (the fastest) / BACKUP", "at least 0.8"),
+        ("cp up (the fastest) / BACKUP", "at least 0.9"),
         ("cp, unsynced download", "MB/s"),
-        ("BACKUP, all Coffer processes", "at most 2.2"),
-        ("RESTORE, all Coffer processes", "at most 1.8"),
+        ("parallel uploads", "fastest of 1 2 4 8"),
         ("changed settings", "compaction_workers = 0"),
     ] {
         assert!(said.lines().any(|line| line.starts_with(row) && line.contains(cell)), "{row}: {said}");

@@ -7,12 +7,12 @@ use crate::common::{self, Target, median};
 use crate::cpu::Cpu;
 use crate::store::peers::Direction;
 use crate::store::transfers::Streams;
-use crate::timing::{Timing, synced, unsynced};
+use crate::timing::{Timing, cpu_times, synced, unsynced};
 use coffer_ctl::client::progress;
 use coffer_ctl::screen;
 use coffer_ctl::tour::load::Part;
 use coffer_ctl::tour::tables::Table;
-use coffer_stdx::{Result, fsx};
+use coffer_stdx::{Error, Result, fsx};
 
 /// Approximate size of the tablet files at scale factor 1.
 const BYTES_PER_SCALE_FACTOR: f64 = 136_000_000.0;
@@ -45,6 +45,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
         let streams = stage.warm_up(peer, &tree, &stage.args.streams).await?;
         tools.push(Tool { name: peer.name.clone(), streams, rounds: Rounds::default() });
     }
+    // The backends' periodic scan may have found more to merge during the warm-up.
+    stage.wait_for_compaction().await?;
+    let tree = stage.link(Table::LineItem.name(), "big").await?;
     for round in 1..=stage.args.rounds {
         let label = format!("big_{round}");
         stage.wait_until_idle().await;
@@ -63,9 +66,22 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
         stage.drop_table("big_back").await?;
         stage.drop_snapshot(&label).await?;
     }
+    require_same_size(stage, &tree).await?;
     report(stage, &ours, &tools, &tree);
+    report_restore_cpu(stage, &ours, &tools);
     fsx::remove(&tree.dir)?;
     stage.drop_table(Table::LineItem.name()).await
+}
+
+/// Fails if a late compaction changed the bytes that Coffer had to move by more than 1%.
+async fn require_same_size(stage: &mut Stage<'_>, tree: &Tree) -> Result<()> {
+    let now = stage.link(Table::LineItem.name(), "big-now").await?;
+    if now.bytes.abs_diff(tree.bytes) > tree.bytes / 100 {
+        let change = format!("from {} to {} bytes", tree.bytes, now.bytes);
+        return Err(Error::corrupt(format!("cannot compare the times: compaction changed the table {change}")));
+    }
+    fsx::remove(&now.dir)?;
+    Ok(())
 }
 
 async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
@@ -81,9 +97,9 @@ async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
         stage.loader.load(Part { table, scale, part, parts, label: &label }, &bar).await?;
     }
     bar.finish_and_clear();
+    stage.wait_for_compaction().await?;
     common::wait_for_stable_memory(stage.state).await;
-    let (data, dir) = (stage.data(), stage.dir("big"));
-    let tree = Tree::link(&mut stage.session, &format!("{DATABASE}.{}", table.name()), &data, &dir).await?;
+    let tree = stage.link(table.name(), "big").await?;
     screen::line(&format!(
         "table {}: {} tablets, {} files, {:.1} MB",
         table.name(),
@@ -100,17 +116,16 @@ fn report(stage: &mut Stage<'_>, ours: &Rounds, tools: &[Tool], tree: &Tree) {
         let our_times = synced(ours.of(way));
         report.time(&format!("{statement}, big tablets"), &our_times, size);
         let what = format!("{statement}, all Coffer processes");
-        report.cpu(&what, ours.of(way), Cpu::cluster, tree.bytes, cpu_target(args, way));
+        report.cpu(&what, ours.of(way), Cpu::cluster, tree.bytes);
         let fastest = tools.iter().min_by_key(|tool| median(&synced(tool.rounds.of(way))));
         for tool in tools {
             let (name, rounds) = (&tool.name, tool.rounds.of(way));
             report.time(&format!("{name}, {said}"), &synced(rounds), size);
-            report.cpu(&format!("{name}, {said}, including any sync"), rounds, Cpu::tools, tree.bytes, None);
+            report.cpu(&format!("{name}, {said}, including any sync"), rounds, Cpu::tools, tree.bytes);
             let is_fastest = fastest.is_some_and(|fastest| fastest.name == tool.name);
-            if let Some(bound) = rate_target(args, name, way).or(is_fastest.then_some(1.0)) {
-                let mark = if is_fastest { " (the fastest)" } else { "" };
-                let what = format!("{name} {said}{mark} / {statement} of big tablets");
-                report.ratio(&what, &synced(rounds), &our_times, Target::AtLeast(bound));
+            if is_fastest {
+                let what = format!("{name} {said} (the fastest) / {statement} of big tablets");
+                report.ratio(&what, &synced(rounds), &our_times, Target::AtLeast(rate_target(args, way)));
             }
         }
     }
@@ -124,20 +139,26 @@ fn report(stage: &mut Stage<'_>, ours: &Rounds, tools: &[Tool], tree: &Tree) {
     }
 }
 
-/// The least ratio of Coffer's rate to a tool's, where it differs from the general target of matching the fastest tool.
-fn rate_target(args: &BackupBenchArgs, tool: &str, way: Direction) -> Option<f64> {
-    match (args.storage.location.split("://").next()?, tool) {
-        ("file", "cp") => Some(if args.direct { 0.9 } else { 0.8 }),
-        ("hdfs", "rclone") if way == Direction::Down => Some(1.2),
-        ("s3", "s5cmd") if args.latency > 0 => Some(1.1),
-        _ => None,
+fn report_restore_cpu(stage: &mut Stage<'_>, ours: &Rounds, tools: &[Tool]) {
+    let Some(s5cmd) = tools.iter().find(|tool| tool.name == "s5cmd") else { return };
+    let what = "CPU of RESTORE / CPU of s5cmd down";
+    let (ours, theirs) = (cpu_times(&ours.down, Cpu::cluster), cpu_times(&s5cmd.rounds.down, Cpu::tools));
+    if stage.args.direct {
+        stage.report.ratio(what, &ours, &theirs, Target::AtMost(1.0));
+    } else {
+        stage.report.ratio_without_target(what, &ours, &theirs);
     }
 }
 
-/// The target for CPU seconds per GiB, which is defined for a local directory behind a broker.
-fn cpu_target(args: &BackupBenchArgs, way: Direction) -> Option<Target> {
-    let most = if way == Direction::Up { 2.2 } else { 1.8 };
-    (!args.direct && args.storage.location.starts_with("file://")).then_some(Target::AtMost(most))
+/// The least ratio of Coffer's rate to that of the fastest tool.
+fn rate_target(args: &BackupBenchArgs, way: Direction) -> f64 {
+    match (args.storage.location.split("://").next(), way) {
+        (Some("file"), _) => 0.9,
+        (Some("s3"), _) if args.latency > 0 => 1.1,
+        (Some("s3"), Direction::Up) => 1.3,
+        (Some("s3" | "hdfs"), Direction::Down) => 1.2,
+        _ => 1.0,
+    }
 }
 
 #[cfg(test)]
@@ -155,19 +176,16 @@ mod tests {
     }
 
     #[test]
-    fn targets_depend_on_the_storage_and_the_broker() {
+    fn targets_depend_on_the_storage() {
         let cases = [
-            ("file:///r", "cp", [Some(0.8), Some(0.8)]),
-            ("file:///r --direct", "cp", [Some(0.9), Some(0.9)]),
-            ("hdfs://n:1/r", "rclone", [None, Some(1.2)]),
-            ("s3://b --latency 30", "s5cmd", [Some(1.1), Some(1.1)]),
-            ("s3://b", "s5cmd", [None, None]),
+            ("file:///r", [0.9, 0.9]),
+            ("hdfs://n:1/r", [1.0, 1.2]),
+            ("s3://b --latency 30", [1.1, 1.1]),
+            ("s3://b", [1.3, 1.2]),
         ];
-        for (options, tool, wanted) in cases {
+        for (options, wanted) in cases {
             let args = parse(options);
-            assert_eq!([Direction::Up, Direction::Down].map(|way| rate_target(&args, tool, way)), wanted, "{options}");
+            assert_eq!([Direction::Up, Direction::Down].map(|way| rate_target(&args, way)), wanted, "{options}");
         }
-        assert_eq!(cpu_target(&parse("file:///r"), Direction::Down), Some(Target::AtMost(1.8)));
-        assert_eq!(cpu_target(&parse("file:///r --direct"), Direction::Down), None);
     }
 }

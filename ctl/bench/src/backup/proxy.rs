@@ -35,17 +35,20 @@ pub(super) struct Proxy {
 
 impl Proxy {
     /// Starts a proxy and redirects the endpoint in `properties` to it. `None` if `link` has no latency or rate limit.
+    /// TLS passes through, so the certificate of an HTTPS endpoint must be valid for 127.0.0.1.
     pub(super) async fn insert(link: Link, properties: &mut [(String, String)]) -> Result<Option<Proxy>> {
         if link.latency.is_zero() && link.bytes_per_second == 0 {
             return Ok(None);
         }
-        let unusable =
-            || Error::invalid(format!("--latency and --connection-rate need --property {ENDPOINT}=http://host:port"));
+        let unusable = || {
+            Error::invalid(format!("--latency and --connection-rate need --property {ENDPOINT}=http[s]://host:port"))
+        };
         let (_, endpoint) = properties.iter_mut().find(|(key, _)| key == ENDPOINT).ok_or_else(unusable)?;
-        let server = endpoint.strip_prefix("http://").filter(|rest| rest.contains(':')).ok_or_else(unusable)?;
+        let (scheme, server) =
+            endpoint.split_once("://").filter(|(_, rest)| rest.contains(':')).ok_or_else(unusable)?;
         let server = server.trim_end_matches('/').to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").await.context(|| "start the proxy")?;
-        *endpoint = format!("http://{}", listener.local_addr().context(|| "start the proxy")?);
+        *endpoint = format!("{scheme}://{}", listener.local_addr().context(|| "start the proxy")?);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut connections = JoinSet::new();
@@ -111,9 +114,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_plain_http_endpoint_is_proxied() {
+    async fn an_endpoint_keeps_its_scheme_and_needs_a_port() {
         let link = Link { latency: Duration::from_millis(1), bytes_per_second: 0 };
-        let mut properties = [(ENDPOINT.to_owned(), "https://127.0.0.1:1".to_owned())];
+        let mut properties = [(ENDPOINT.to_owned(), "https://localhost:1".to_owned())];
+        assert!(Proxy::insert(link, &mut properties).await.unwrap().is_some());
+        assert!(properties[0].1.starts_with("https://127.0.0.1:"));
+        let mut properties = [(ENDPOINT.to_owned(), "https://localhost".to_owned())];
         assert!(Proxy::insert(link, &mut properties).await.is_err());
         assert!(Proxy::insert(link, &mut []).await.is_err());
         assert!(Proxy::insert(Link { latency: Duration::ZERO, ..link }, &mut []).await.unwrap().is_none());

@@ -2,7 +2,7 @@
 
 use crate::common::{self, Target, median, seconds};
 use crate::cpu::{Cpu, per_gib};
-use crate::timing::Timing;
+use crate::timing::{Timing, cpu_times};
 use coffer_ctl::screen;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(stopped_at: Duration) -> Report {
-        Report { stopped_at, settings: vec![common::no_compaction_row()], ..Report::default() }
+        Report { stopped_at, ..Report::default() }
     }
 
     /// Records an operation's time in each round, with its bytes and files.
@@ -54,23 +54,12 @@ impl Report {
     }
 
     /// Records the median CPU seconds per GiB of the contender's `own` processes and of the whole machine.
-    pub(super) fn cpu(
-        &mut self,
-        what: &str,
-        rounds: &[Timing],
-        own: fn(&Cpu) -> Duration,
-        bytes: u64,
-        wanted: Option<Target>,
-    ) {
-        let median_of = |part: fn(&Cpu) -> Duration| {
-            let times: Vec<Duration> = rounds.iter().map(|round| part(&round.cpu)).collect();
-            per_gib(median(&times), bytes)
-        };
+    pub(super) fn cpu(&mut self, what: &str, rounds: &[Timing], own: fn(&Cpu) -> Duration, bytes: u64) {
+        let median_of = |part: fn(&Cpu) -> Duration| per_gib(median(&cpu_times(rounds, part)), bytes);
         let (used, machine) = (median_of(own), median_of(Cpu::machine));
         // A tool that was stopped did not move all the bytes.
         let bound = if rounds.iter().any(|round| self.is_stopped(&[round.unsynced])) { "> " } else { "" };
-        let (target, met) = wanted.map(|wanted| (wanted.shown(), verdict(wanted, used))).unwrap_or_default();
-        self.cpu.push(vec![what.to_owned(), format!("{bound}{used:.2}"), format!("{bound}{machine:.2}"), target, met]);
+        self.cpu.push(vec![what.to_owned(), format!("{bound}{used:.2}"), format!("{bound}{machine:.2}")]);
     }
 
     pub(super) fn print(&self) {
@@ -78,10 +67,12 @@ impl Report {
         screen::line(&format!("\n{}", screen::table(&["ratio of times", "is", "wanted", ""], &self.ratios)));
         screen::line(&format!("\n{}", screen::table(&["process", "during", "peak", "wanted", ""], &self.memory)));
         if !self.cpu.is_empty() {
-            let header = ["CPU seconds per GiB", "is", "whole machine", "wanted", ""];
+            let header = ["CPU seconds per GiB", "is", "whole machine"];
             screen::line(&format!("\n{}", screen::table(&header, &self.cpu)));
         }
-        common::print_settings(&self.settings);
+        if !self.settings.is_empty() {
+            common::print_settings(&self.settings);
+        }
     }
 }
 

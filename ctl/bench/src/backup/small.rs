@@ -96,8 +96,7 @@ async fn fill(stage: &Stage<'_>, table: &str, rows: Rows) -> Result<u64> {
 }
 
 async fn link(stage: &mut Stage<'_>, table: &str) -> Result<Tree> {
-    let (data, dir) = (stage.data(), stage.dir(table));
-    Tree::link(&mut stage.session, &format!("{DATABASE}.{table}"), &data, &dir).await
+    stage.link(table, table).await
 }
 
 /// Loads as many bytes as `many` has into a table of `FEW` tablets. The last load is sized to make up the difference.

@@ -24,6 +24,8 @@ const REPOSITORY: &str = "bench_repo";
 /// The cluster is idle when it uses at most a tenth of a core during this time.
 const IDLE_SAMPLE: Duration = Duration::from_millis(200);
 const MAX_IDLE_SAMPLES: u32 = 50;
+/// Longer than the pauses of a rate-limited compaction.
+const COMPACTION_SAMPLE: Duration = Duration::from_secs(3);
 
 pub(super) struct Stage<'a> {
     pub(super) args: &'a BackupBenchArgs,
@@ -146,13 +148,34 @@ impl Stage<'_> {
     /// Waits for work in the background, such as the deletion of dropped tablets, which would count as the next job's.
     pub(super) async fn wait_until_idle(&self) {
         for _ in 0..MAX_IDLE_SAMPLES {
-            let before = Cpu::now(&self.state.processes);
-            tokio::time::sleep(IDLE_SAMPLE).await;
-            if Cpu::now(&self.state.processes).since(&before).cluster() <= IDLE_SAMPLE / 10 {
+            if self.is_idle_for(IDLE_SAMPLE).await {
                 return;
             }
         }
         screen::stderr_line("warning: the cluster is still busy, so the next job's CPU time may be too high");
+    }
+
+    /// Waits until the backends have merged what was loaded, so that all tools transfer the same files.
+    pub(super) async fn wait_for_compaction(&self) -> Result<()> {
+        let (begun, limit) = (Instant::now(), self.args.limit);
+        while !self.is_idle_for(COMPACTION_SAMPLE).await {
+            if begun.elapsed().as_secs() > limit {
+                return Err(Error::timeout(format!("the cluster is still busy {limit} s after the load (--limit)")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn is_idle_for(&self, sample: Duration) -> bool {
+        let before = Cpu::now(&self.state.processes);
+        tokio::time::sleep(sample).await;
+        Cpu::now(&self.state.processes).since(&before).cluster() <= sample / 10
+    }
+
+    /// Links the current files of `table` into this run's directory `name`.
+    pub(super) async fn link(&mut self, table: &str, name: &str) -> Result<Tree> {
+        let (data, dir) = (self.data(), self.dir(name));
+        Tree::link(&mut self.session, &format!("{DATABASE}.{table}"), &data, &dir).await
     }
 
     /// Finds a competing tool's fastest numbers of parallel transfers.

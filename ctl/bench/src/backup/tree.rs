@@ -1,13 +1,11 @@
-//! A table's files as a directory of hard links, for competing tools to copy. Omits the tablets' meta files.
+//! A table's current data files as a directory of hard links, for competing tools to copy.
 
+use crate::files::current_names;
 use coffer_ctl::sql::Session;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Result, fsx};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-
-/// Name of a tablet's meta file, which holds no rows and is not copied.
-const META: &str = "meta";
 
 /// A directory of files laid out as `dir/<tablet>/`, with their count and total size.
 #[derive(Debug)]
@@ -37,13 +35,11 @@ impl Tree {
 
     fn add(&mut self, from: &Path, to: &Path) -> Result<()> {
         std::fs::create_dir_all(to).context(|| format!("create {}", to.display()))?;
-        for file in entries(from)? {
-            let name = file.file_name().unwrap_or_default();
-            if name != META {
-                fsx::link(&file, &to.join(name))?;
-                self.files += 1;
-                self.bytes += std::fs::metadata(&file).context(|| format!("look at {}", file.display()))?.len();
-            }
+        for name in current_names(from)? {
+            let link = to.join(&name);
+            fsx::link(&from.join(&name), &link)?;
+            self.files += 1;
+            self.bytes += std::fs::metadata(&link).context(|| format!("look at {}", link.display()))?.len();
         }
         Ok(())
     }
@@ -60,11 +56,12 @@ mod tests {
     use crate::files::Amount;
 
     #[test]
-    fn files_are_linked_without_metas() {
+    fn only_current_data_files_are_linked() {
         let dir = tempfile::tempdir().unwrap();
         let from = dir.path().join("data/7");
         std::fs::create_dir_all(&from).unwrap();
-        for (name, content) in [("meta", "m"), ("a.parquet", "abc"), ("b.parquet", "de")] {
+        let meta = r#"a header of 20 bytes{"rowsets":[{"files":[{"name":"a.parquet"},{"name":"b.parquet"}]}]}"#;
+        for (name, content) in [("meta", meta), ("replaced.parquet", "f"), ("a.parquet", "abc"), ("b.parquet", "de")] {
             std::fs::write(from.join(name), content).unwrap();
         }
         let mut tree = Tree { dir: dir.path().join("links"), files: 0, bytes: 0 };

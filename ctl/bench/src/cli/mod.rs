@@ -118,7 +118,8 @@ pub(crate) struct BackupBenchArgs {
     /// Approximate size of each small file, in bytes or with KiB, MiB or GiB.
     #[arg(long, default_value = "8KiB")]
     pub(crate) file: Size,
-    /// Number of files for the hard-link measurement, which uses the small tablets; 0 skips that measurement.
+    /// Number of files for the hard-link measurement, which uses the small tablets and turns compaction off; 0 skips
+    /// that measurement.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) links: u64,
     /// Approximate size of the table with big tablets; 0 skips the big-tablet measurement.
@@ -134,12 +135,13 @@ pub(crate) struct BackupBenchArgs {
     #[arg(long, default_value = "0")]
     pub(crate) connection_rate: Size,
     /// Parallel transfers for big tablets, in the other tools that have such a setting. Of several numbers, separated
-    /// by commas, each tool gets its fastest in a warm-up; s5cmd also tries its default of 256.
+    /// by commas, each tool gets its fastest in a warm-up; s5cmd also tries its default of 256, and cp 1, 2 and
+    /// 4 processes.
     // A backend runs up to 24 downloads, and the default cluster has three backends.
     #[arg(long, value_delimiter = ',', default_values_t = [8_usize, 24, 72])]
     pub(crate) streams: Vec<usize>,
     /// Tools to compare with, separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone; for
-    /// a directory: cp, restic.
+    /// a directory: cp, rclone, restic.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
     /// A directory to search for the --peers tools before PATH. May be repeated.
@@ -153,7 +155,7 @@ pub(crate) struct BackupBenchArgs {
     #[arg(long, default_value_t = 3)]
     pub(crate) backends: u16,
     /// Repetitions of everything except the loads; medians are reported.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
     /// Timeout in seconds for one job.
     #[arg(long, default_value_t = 1_800)]
@@ -202,7 +204,7 @@ pub(crate) struct StoreBenchArgs {
     #[arg(long, default_value_t = 200)]
     pub(crate) many_streams: usize,
     /// Tools to compare with, separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone; for
-    /// a directory: cp, restic.
+    /// a directory: cp, rclone, restic.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
     /// A directory to search for the --peers tools before PATH. May be repeated.

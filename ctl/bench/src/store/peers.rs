@@ -99,8 +99,9 @@ impl Peer {
     pub(crate) fn stream_choices(&self, offered: &[usize]) -> Vec<usize> {
         let offered = offered.iter().map(|streams| (*streams).max(1));
         let mut choices: Vec<usize> = match self.name.as_str() {
-            // cp has no such setting.
-            "cp" => vec![1],
+            // A disk may be fastest with few writers.
+            "cp" => offered.chain([1, 2, 4]).collect(),
+            "rclone" if self.local_storage().is_some() => offered.chain([4]).collect(),
             "s5cmd" => offered.chain([S5CMD_WORKERS]).collect(),
             _ => offered.collect(),
         };
@@ -126,6 +127,9 @@ impl Peer {
     pub(crate) async fn call(&self, way: Direction, local: &Path, folder: &str, streams: usize) -> Result<String> {
         let local = std::path::absolute(local).context(|| local.display().to_string())?;
         let call = Call { way, local: &local, remote: self.remote(folder), streams };
+        if self.name == "cp" && streams > 1 {
+            return local::parallel_cp(self, &call).await.map(|()| String::new());
+        }
         let mut command = self.command((self.arguments)(&call), &local);
         let is_awscli = matches!(self.name.as_str(), "awscli" | "aws");
         let config: Option<NamedTempFile> = is_awscli.then(|| s3::awscli_config(streams)).transpose()?;

@@ -167,9 +167,11 @@ mod tests {
             cluster: &[],
             limit: Duration::MAX,
         };
-        transfers.upload(&cp, "run/whole", 1).await.unwrap();
-        transfers.download(&cp, "run/whole", 1).await.unwrap();
-        transfers.remove("run/whole").await.unwrap();
+        for streams in [1, 3] {
+            transfers.upload(&cp, "run/whole", streams).await.unwrap();
+            transfers.download(&cp, "run/whole", streams).await.unwrap();
+            transfers.remove("run/whole").await.unwrap();
+        }
 
         std::fs::write(source.join("7/a"), "ab").unwrap();
         assert_eq!(transfers.upload(&cp, "run/short", 1).await.unwrap_err().kind(), ErrorKind::Corrupt);
