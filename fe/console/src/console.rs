@@ -132,7 +132,16 @@ impl Visit {
 
     /// Like [`Visit::wait`], but a recent result stands in for one that is not ready.
     pub(crate) async fn wait_or_recent(&self, read: Read) -> Option<Result<Arc<Table>>> {
-        let earlier = read.earlier.clone().filter(|(started, _)| started.elapsed() < STAND_IN_FOR);
+        self.wait_or_younger(read, STAND_IN_FOR).await
+    }
+
+    /// Like [`Visit::wait_or_recent`], for a listing. It may be older than a verdict, because reading it can take a minute.
+    pub(crate) async fn wait_or_last_listing(&self, read: Read) -> Option<Result<Arc<Table>>> {
+        self.wait_or_younger(read, REUSE_FOR).await
+    }
+
+    async fn wait_or_younger(&self, read: Read, max_age: Duration) -> Option<Result<Arc<Table>>> {
+        let earlier = read.earlier.clone().filter(|(started, _)| started.elapsed() < max_age);
         self.wait(read).await.or_else(|| {
             let (started, result) = earlier?;
             self.note_age(started);

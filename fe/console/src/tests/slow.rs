@@ -62,3 +62,17 @@ async fn a_kept_result_is_not_shown_without_the_privilege() {
     *browser.cluster.failing.lock().unwrap() = Some("SHOW");
     assert!(!browser.get("/repository?name=r&reuse=true").await.text.contains("monday"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeline_shows_a_listing_of_the_last_minutes_with_its_age() {
+    let (browser, path) = (Browser::logged_in("root").await, "/timeline?database=d");
+    browser.cluster.answer("SHOW REPOSITORIES", ["RepoName"], vec![["r"]]);
+    *browser.cluster.slow.lock().unwrap() = Some("SHOW RECOVERY POINTS");
+    follow(&browser, path).await;
+    advance(Duration::from_secs(170)).await;
+    let (text, requests) = follow(&browser, path).await;
+    assert!(requests == 1 && text.contains("As of 3 min"), "{text}");
+    advance(Duration::from_secs(400)).await;
+    tokio::task::yield_now().await;
+    assert!(follow(&browser, path).await.1 > 10);
+}

@@ -25,7 +25,7 @@ pub(super) async fn render(
     let sample = || (0..MAX_SAMPLES).map(|at| all[at * last / (MAX_SAMPLES - 1)]);
     let labels = Vec::from_iter(sample().map(Point::label).collect::<BTreeSet<_>>()).join(",");
     let read = visit.start(&sql::proc(&["repositories", repository, "snapshots", &labels])?)?;
-    Ok(visit.wait(read).await.map(|table| match table {
+    Ok(visit.wait_or_last_listing(read).await.map(|table| match table {
         Ok(table) => charts(&table, visit.fields.get("database"), window, all.len()),
         Err(error) => layout::problem(&error),
     }))

@@ -100,7 +100,7 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
     }
     let mut listings = Vec::new();
     for (repository, read) in reads {
-        let Some(table) = visit.wait_or_recent(read).await else { return Ok(None) };
+        let Some(table) = visit.wait_or_last_listing(read).await else { return Ok(None) };
         listings.push(Listed { repository, table });
     }
     let repository = chosen.unwrap_or_default();
