@@ -3,15 +3,15 @@
 
 use crate::command::Outcome;
 use crate::limits::{KEEP_REQUESTS_MS, MAX_KEPT_REQUESTS};
+use rpds::{QueueSync, RedBlackTreeMapSync};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
 
-/// Recorded outcomes by request id.
+/// Recorded outcomes by request id. Most statements clone the state and then add an outcome, so clones share their nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Requests {
     /// Arrival times and request ids, oldest first.
-    order: VecDeque<(u64, String)>,
-    answers: BTreeMap<String, Outcome>,
+    order: QueueSync<(u64, String)>,
+    answers: RedBlackTreeMapSync<String, Outcome>,
 }
 
 impl Requests {
@@ -24,14 +24,16 @@ impl Requests {
     }
 
     pub(crate) fn remember(&mut self, request: &str, now_ms: u64, outcome: Outcome) {
-        if self.answers.insert(request.to_owned(), outcome).is_none() {
-            self.order.push_back((now_ms, request.to_owned()));
+        if !self.answers.contains_key(request) {
+            self.order.enqueue_mut((now_ms, request.to_owned()));
         }
+        self.answers.insert_mut(request.to_owned(), outcome);
         let old = |(came, _): &(u64, String)| came.saturating_add(KEEP_REQUESTS_MS) < now_ms;
-        while self.order.len() > MAX_KEPT_REQUESTS || self.order.front().is_some_and(old) {
-            if let Some((_, request)) = self.order.pop_front() {
-                self.answers.remove(&request);
+        while self.order.len() > MAX_KEPT_REQUESTS || self.order.peek().is_some_and(old) {
+            if let Some((_, request)) = self.order.peek() {
+                self.answers.remove_mut(request);
             }
+            self.order.dequeue_mut();
         }
     }
 }
@@ -69,9 +71,9 @@ mod tests {
             requests.remember(&n.to_string(), 1, Outcome::Done);
         }
         assert!(requests.answer("4").is_none() && requests.answer("5").is_some());
-        assert_eq!((requests.order.len(), requests.answers.len()), (MAX_KEPT_REQUESTS, MAX_KEPT_REQUESTS));
+        assert_eq!((requests.order.len(), requests.answers.size()), (MAX_KEPT_REQUESTS, MAX_KEPT_REQUESTS));
         requests.remember("late", KEEP_REQUESTS_MS + 2, Outcome::Done);
-        assert_eq!((requests.order.len(), requests.answers.len()), (1, 1));
+        assert_eq!((requests.order.len(), requests.answers.size()), (1, 1));
         requests.remember("late", KEEP_REQUESTS_MS + 3, Outcome::Done);
         assert_eq!(requests.order.len(), 1);
     }
@@ -85,5 +87,17 @@ mod tests {
         apply(&mut state, &once("a", 1, "d"));
         let text = serde_json::to_string(&state).unwrap();
         assert_eq!(serde_json::from_str::<State>(&text).unwrap(), state);
+    }
+
+    #[test]
+    fn a_clone_shares_its_outcomes_and_keeps_the_stored_form() {
+        let done = serde_json::to_string(&Outcome::Done).unwrap();
+        let stored = format!(r#"{{"order":[[1,"b"],[2,"a"]],"answers":{{"a":{done},"b":{done}}}}}"#);
+        let mut requests: Requests = serde_json::from_str(&stored).unwrap();
+        let earlier = requests.clone();
+        requests.remember("c", KEEP_REQUESTS_MS + 2, Outcome::Done);
+        assert!(requests.answer("b").is_none());
+        assert!(std::ptr::eq(earlier.answer("a").unwrap(), requests.answer("a").unwrap()));
+        assert_eq!(serde_json::to_string(&earlier).unwrap(), stored);
     }
 }

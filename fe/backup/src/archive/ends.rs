@@ -63,7 +63,10 @@ impl Duty for Ends {
     type Key = RepositoryId;
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, RepositoryId>) {
-        let before = std::mem::replace(&mut self.before, state.clone());
+        // A commit must copy each map that is shared with this clone, so it omits the large ones that `ended` does not read.
+        let mut kept = state.clone();
+        (kept.databases, kept.transactions, kept.bin) = Default::default();
+        let before = std::mem::replace(&mut self.before, kept);
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         let room = MAX_PENDING - pending.len();
         pending.extend(ended(&before, state).into_iter().take(room));
