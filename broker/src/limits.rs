@@ -7,7 +7,7 @@ use std::time::Duration;
 pub const READ_STREAM_BYTES: u64 = 2 << 20;
 /// Maximum payload of a read message. With its frame header it must stay below 512 KiB: a backend's allocator returns
 /// every larger block to the kernel.
-pub(crate) const READ_MESSAGE_BYTES: usize = 256 << 10;
+pub(crate) const READ_MESSAGE_BYTES: usize = 448 << 10;
 /// Memory per write stream: one buffer being filled, one being written, and one gRPC message.
 pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
 /// The HTTP/2 window of a write stream. An unbuffered upload reserves only this much, because its store reserves the rest.
