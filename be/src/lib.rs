@@ -1,7 +1,7 @@
 //! The backend: tablet files, loads, scans, snapshots and their transfer.
 //!
-//! Modules, bottom to top; each imports only from lines above it: `allocator config limits sync metrics` | `tablet` | `task` |
-//! `cluster` | `load scan compact` | `snapshot transfer repair` | `agent` | `http` | `node`.
+//! Modules, bottom to top; each imports only from lines above it: `allocator config limits sync metrics` | `throttle` |
+//! `tablet` | `task` | `cluster` | `load scan compact` | `snapshot transfer repair` | `agent` | `http` | `node`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod agent;
@@ -22,5 +22,6 @@ pub mod snapshot;
 mod sync;
 pub mod tablet;
 pub mod task;
+mod throttle;
 pub mod transfer;
 mod upkeep;

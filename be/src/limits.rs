@@ -46,6 +46,9 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Tablet changes within this delay are combined into one report.
 pub const REPORT_DELAY: Duration = Duration::from_millis(500);
+/// A report lists every tablet. After a load or a merge it waits this long for each, so that reports take the same share of
+/// the CPU on any backend.
+pub(crate) const REPORT_DELAY_PER_TABLET: Duration = Duration::from_millis(2);
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failed task waits for the disk health check, which may hang.
@@ -54,3 +57,5 @@ pub const DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// Timeout for a call to the leader frontend, in addition to any wait that the call requests.
 pub const FRONTEND_CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a starting backend reports how many tablets it has read.
+pub(crate) const START_PROGRESS_INTERVAL: Duration = Duration::from_secs(3);

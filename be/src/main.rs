@@ -54,6 +54,7 @@ fn main() -> ExitCode {
 fn serve(config: Config) -> Result<()> {
     telemetry::start(&config.log);
     let runtime = tokio::runtime::Runtime::new()?;
+    coffer_stdx::background::start(runtime.handle().clone())?;
     let shutdown = Shutdown::new();
     let ended = runtime.block_on(async {
         shutdown.on_signals()?;

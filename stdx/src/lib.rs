@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 pub mod active;
+pub mod background;
 pub mod blocking;
 mod compat;
 pub mod config;

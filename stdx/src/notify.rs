@@ -35,6 +35,18 @@ pub fn status(text: &str) {
     }
 }
 
+/// Begins the log message of [`starting`]. `cofferctl cluster start` looks for it.
+pub const STARTING: &str = "still starting: ";
+
+/// Reports progress of a slow start to the log and to systemd, which then waits at least five more minutes.
+pub fn starting(progress: &str) {
+    tracing::info!("{STARTING}{progress}");
+    status(progress);
+    if let Some(socket) = Socket::from_environment() {
+        socket.send("EXTEND_TIMEOUT_USEC=300000000");
+    }
+}
+
 /// The watchdog ping interval: half of systemd's timeout.
 fn watchdog_period(microseconds: Option<&str>) -> Option<Duration> {
     let microseconds = microseconds?.parse::<u64>().ok().filter(|number| *number > 0)?;

@@ -8,7 +8,8 @@ use crate::task::{self, TaskContext};
 use crate::{repair, snapshot, transfer};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, ErrorKind, Result, background};
+use coffer_store::requests::Activity;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -37,6 +38,8 @@ pub struct Lanes {
     snapshots: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
+    /// Verifications and drills, so that a restore never waits for work of a low priority.
+    background_downloads: Arc<Semaphore>,
     clones: Arc<Semaphore>,
 }
 
@@ -48,7 +51,15 @@ impl Lanes {
             snapshots: lane(config.snapshot_workers),
             uploads: lane(config.upload_workers),
             downloads: lane(config.download_workers),
+            background_downloads: lane(config.download_workers),
             clones: lane(config.clone_workers),
+        }
+    }
+
+    pub(super) fn of_work(&self, work: &Work) -> Arc<Semaphore> {
+        match lane(work) {
+            Lane::Downloads if yields_to_users(work) => self.background_downloads.clone(),
+            lane => self.of(lane),
         }
     }
 
@@ -102,11 +113,28 @@ pub fn superseded_prefixes(work: &Work) -> Vec<String> {
     }
 }
 
+/// Whether the task runs at a low priority. A restore does not, unless it is a drill's, because users are waiting for it.
+fn yields_to_users(work: &Work) -> bool {
+    match work {
+        Work::Upload(_) | Work::CheckPacks(_) => true,
+        Work::Download(work) => {
+            work.storage.as_ref().is_some_and(|storage| Activity::of_task(&storage.task_id) == Activity::Drill)
+        }
+        _ => false,
+    }
+}
+
 /// Runs a task. If it fails while a disk has failed, the error becomes transient, so that it is retried without that
 /// disk.
 pub async fn run(ctx: &TaskContext, work: Work) -> Result<Output> {
     let disks: Vec<Arc<Disk>> = ctx.store.usable_disks().cloned().collect();
-    let error = match execute(ctx, work).await {
+    let outcome = if yields_to_users(&work) {
+        let ctx = ctx.clone();
+        background::run(Box::pin(async move { execute(&ctx, work).await })).await
+    } else {
+        execute(ctx, work).await
+    };
+    let error = match outcome {
         Err(error) if error.kind() != ErrorKind::Cancelled => error,
         other => return other,
     };
@@ -202,5 +230,18 @@ mod tests {
         let error = run(&ctx, too_much()).await.unwrap_err();
         assert!(error.kind() == ErrorKind::Unavailable && error.message().contains("/a"), "{error}");
         assert_eq!(run(&ctx, too_much()).await.unwrap_err().kind(), ErrorKind::NoSpace);
+    }
+
+    #[test]
+    fn a_download_yields_to_users_only_in_a_drill() {
+        let download = |task_id: &str| {
+            let storage = Some(coffer_proto::v1::StorageSpec { task_id: task_id.to_owned(), ..Default::default() });
+            Work::Download(coffer_proto::v1::DownloadTablets { storage, ..Default::default() })
+        };
+        assert!(yields_to_users(&download("drill/download/7/1")));
+        assert!(!yields_to_users(&download("download/7/1")));
+        let lanes = Lanes::new(&Config { download_workers: 1, ..Config::default() });
+        let _drill = lanes.of_work(&download("drill/download/7/1")).try_acquire_owned().unwrap();
+        assert_eq!(lanes.of_work(&download("download/8/1")).available_permits(), 1);
     }
 }

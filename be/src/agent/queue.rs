@@ -118,6 +118,8 @@ impl TaskQueue {
             let again = state.delivered.remove(at);
             state.results.extend(again);
             drop(state);
+            // The first result may have been lost with the new versions of its tablets, which this one lacks.
+            self.deps.store.changed();
             self.finished.notify_one();
             return None;
         }
@@ -148,7 +150,7 @@ impl TaskQueue {
 
     async fn work(self: Arc<Self>, context: TaskContext, work: Work, entered: AdmittedTask) {
         let (kind, job) = (kind(&context.id).to_owned(), job_of(&context.id));
-        let lane = self.lanes.of(dispatch::lane(&work));
+        let lane = self.lanes.of_work(&work);
         let cancel = context.cancel.clone();
         let turn = async {
             for earlier in &entered.after {

@@ -1,6 +1,6 @@
 //! Reports to the leader: registration, heartbeats with disk state, and tablet lists.
 
-use crate::limits::REPORT_TABLETS;
+use crate::limits::{REPORT_DELAY, REPORT_DELAY_PER_TABLET, REPORT_INTERVAL, REPORT_TABLETS};
 use crate::tablet::{Disk, TabletMeta, TabletStore};
 use crate::task::stat;
 use coffer_proto::v1;
@@ -8,6 +8,7 @@ use coffer_stdx::Result;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::time::{sleep, timeout};
 
 /// Properties of this process that are reported to the leader and never change.
 #[derive(Debug, Clone)]
@@ -59,6 +60,18 @@ pub fn heartbeat(store: &TabletStore, running_tasks: usize) -> v1::BackendHeartb
         jobs: store.take_returned_jobs(),
         loads: None,
     }
+}
+
+/// Waits until a backend with this many tablets should send its next report.
+pub(super) async fn until_due(store: &TabletStore, tablets: usize) {
+    let delay = REPORT_DELAY_PER_TABLET.saturating_mul(tablets.try_into().unwrap_or(u32::MAX));
+    let changed = async {
+        store.wait_for_change().await;
+        let _ = timeout(delay.saturating_sub(REPORT_DELAY), store.wait_for_urgent_change()).await;
+        // Wait briefly, so that a burst of changes produces one report.
+        sleep(REPORT_DELAY).await;
+    };
+    let _ = timeout(REPORT_INTERVAL, changed).await;
 }
 
 /// Builds a full tablet report, split into messages of bounded size. Also updates each disk's `data_bytes`.
@@ -120,5 +133,24 @@ mod tests {
         assert_eq!(marks(REPORT_TABLETS), [(REPORT_TABLETS, true, true)]);
         assert_eq!(marks(REPORT_TABLETS + 1), [(REPORT_TABLETS, true, false), (1, false, true)]);
         assert!(memory_bytes() > 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_backend_reports_damage_at_once_but_not_every_load() {
+        use crate::tablet::testing::{batch, load, schema};
+        let dir = tempfile::tempdir().unwrap();
+        let store = TabletStore::open(&[dir.path().to_owned()]).unwrap();
+        let waited_ms = async |tablets| {
+            let began = tokio::time::Instant::now();
+            until_due(&store, tablets).await;
+            began.elapsed().as_millis()
+        };
+        for (version, tablets, wanted_ms) in [(2, 10, 500), (3, 10_000, 20_000), (4, 100_000, 60_000)] {
+            load(&store, 7, version, &schema(), &[batch(&[1])]);
+            assert_eq!(waited_ms(tablets).await, wanted_ms);
+        }
+        assert_eq!(store.disks()[0].data_bytes(), stat(&store.tablet(7).unwrap()).bytes);
+        store.mark_bad(7, "damaged");
+        assert_eq!(waited_ms(100_000).await, 500);
     }
 }

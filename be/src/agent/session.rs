@@ -4,7 +4,7 @@
 use crate::agent::queue::TaskQueue;
 use crate::agent::report;
 use crate::cluster::Cluster;
-use crate::limits::{PROGRESS_INTERVAL, REPORT_DELAY, REPORT_INTERVAL};
+use crate::limits::PROGRESS_INTERVAL;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
 use coffer_proto::status;
@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval};
 use tonic::{Status, Streaming};
 
 #[derive(Debug)]
@@ -109,11 +109,7 @@ impl Session {
             for part in parts {
                 self.send(Kind::Tablets(part)).await?;
             }
-            let next = Instant::now() + REPORT_INTERVAL;
-            // Wait briefly, so that a burst of changes produces one report.
-            if tokio::time::timeout_at(next, self.store.wait_for_change()).await.is_ok() {
-                tokio::time::sleep(REPORT_DELAY).await;
-            }
+            report::until_due(&self.store, self.store.count()).await;
         }
     }
 }

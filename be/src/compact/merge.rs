@@ -255,7 +255,7 @@ fn install(
     }
     written?;
     tablet.finish_replacing(inputs, meta);
-    store.changed();
+    store.changed_routinely();
     Ok(())
 }
 

@@ -181,6 +181,11 @@ impl Disk {
         self.data_bytes.load(Ordering::Relaxed)
     }
 
+    /// Counts new files against the capacity until the next tablet report measures all.
+    pub(crate) fn add_data_bytes(&self, bytes: u64) {
+        self.data_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     pub(crate) fn set_data_bytes(&self, bytes: u64) {
         self.data_bytes.store(bytes, Ordering::Relaxed);
     }

@@ -16,6 +16,7 @@ pub(crate) mod replace;
 pub(crate) mod rows;
 pub(crate) mod set_aside;
 mod staging;
+mod start_progress;
 mod store;
 #[allow(clippy::module_inception, reason = "the noun of this folder")]
 mod tablet;

@@ -5,6 +5,7 @@
 //! staged files stay until then, so a crash leaves each tablet at the old or the new version, and repeating the publish
 //! completes it. Links that no meta lists are removed when the store opens.
 
+use crate::limits::REPORT_TABLETS;
 use crate::sync;
 use crate::tablet::disk::Disk;
 use crate::tablet::layout::meta_file;
@@ -12,6 +13,7 @@ use crate::tablet::meta::{DataFile, FIRST_VERSION, Rowset, TabletMeta};
 use crate::tablet::staging::StagedTablet;
 use crate::tablet::store::TabletStore;
 use crate::tablet::tablet::Tablet;
+use crate::throttle::LoadSync;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_table::{Predicate, Schema};
@@ -83,6 +85,7 @@ impl TabletStore {
     /// Like [`TabletStore::publish`], but sets the tablets' compaction boundaries and lineages from `histories`.
     pub(crate) fn publish_with(&self, publish: &Publish, histories: &Histories) -> Vec<(u64, Error)> {
         let Histories { boundaries, lineages, recycled } = histories;
+        let _syncing = LoadSync::begin();
         let _one_at_a_time = sync::lock(self.publishing());
         let mut failures = Vec::new();
         let mut done = Vec::new();
@@ -109,7 +112,12 @@ impl TabletStore {
         }
         self.notify_new_versions(done.iter().copied());
         self.staging().forget(publish.transaction_id, done);
-        self.changed();
+        let is_all_in_result = failures.is_empty() && publish.tablets.len() + recycled.len() <= REPORT_TABLETS;
+        if is_all_in_result {
+            self.changed_routinely()
+        } else {
+            self.changed()
+        }
         failures
     }
 
@@ -183,6 +191,7 @@ impl TabletStore {
         };
         let files = staged.map(|staged| link_staged_files(&disk, publish.transaction_id, wanted.tablet_id, staged));
         let files = files.transpose()?.unwrap_or_default();
+        disk.add_data_bytes(files.iter().map(|file| file.bytes).sum());
         let replaced = if publish.delete == Some(Predicate::ALL) { meta.rowsets.clone() } else { Vec::new() };
         let mut meta = match &publish.delete {
             Some(predicate) => meta.replacing(predicate.clone(), files),

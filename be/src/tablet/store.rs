@@ -16,6 +16,7 @@ use crate::tablet::history;
 use crate::tablet::layout::{BAD, META, REPLACED, meta_file, parse_id};
 use crate::tablet::meta::{DataFile, TabletMeta};
 use crate::tablet::staging::Staging;
+use crate::tablet::start_progress::reported;
 use crate::tablet::tablet::{Tablet, checksum_mismatch, hash_file};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
@@ -34,6 +35,7 @@ pub struct TabletStore {
     staging: Staging,
     publishing: Mutex<()>,
     changes: Notify,
+    urgent_changes: Notify,
     /// Tablets with a new version since compaction last checked.
     grown: Mutex<BTreeSet<u64>>,
     growth: Notify,
@@ -69,6 +71,7 @@ impl TabletStore {
             staging: Staging::default(),
             publishing: Mutex::default(),
             changes: Notify::new(),
+            urgent_changes: Notify::new(),
             grown: Mutex::default(),
             growth: Notify::new(),
             returned_jobs: Mutex::default(),
@@ -99,7 +102,7 @@ impl TabletStore {
         store.check_some_disk_works()?;
         copies.into_iter().for_each(|(id, copies)| store.register_best(id, copies));
         for disk in store.usable_disks() {
-            store.measure_trash(disk);
+            store.measure_trash_at_start(disk);
         }
         Ok(Arc::new(store))
     }
@@ -107,7 +110,7 @@ impl TabletStore {
     fn load_disk(&self, disk: &Arc<Disk>) -> Result<Vec<Copy>> {
         finish_clones(disk)?;
         let mut found = Vec::new();
-        for id in id_entries(&disk.layout().data())? {
+        for id in reported(id_entries(&disk.layout().data())?, "tablets", disk.root()) {
             found.extend(self.load_tablet(disk, id)?);
         }
         self.staging.load(disk)?;
@@ -399,8 +402,14 @@ impl TabletStore {
         Ok(())
     }
 
-    /// Signal that tablets were added, removed or changed version.
+    /// Signal a change that the leader must learn of at once, such as a damaged or removed tablet.
     pub(crate) fn changed(&self) {
+        self.urgent_changes.notify_one();
+        self.changed_routinely();
+    }
+
+    /// Signal a change whose report may wait: a merge, or new versions that the leader learns from the task's result.
+    pub(crate) fn changed_routinely(&self) {
         self.changes.notify_one();
     }
 
@@ -419,6 +428,11 @@ impl TabletStore {
             }
             self.growth.notified().await;
         }
+    }
+
+    /// Like [`TabletStore::wait_for_change`], without the routine ones.
+    pub(crate) async fn wait_for_urgent_change(&self) {
+        self.urgent_changes.notified().await;
     }
 
     /// Wait for the next tablet change. A change that occurs with no waiter wakes the next call.

@@ -9,6 +9,7 @@
 use crate::sync;
 use crate::tablet::disk::Disk;
 use crate::tablet::layout::parse_trashed;
+use crate::tablet::start_progress::reported;
 use crate::tablet::store::TabletStore;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
@@ -92,6 +93,11 @@ impl TabletStore {
             found.try_for_each(|(path, _, _)| fsx::remove(&path))?;
         }
         Ok(())
+    }
+
+    pub(super) fn measure_trash_at_start(&self, disk: &Arc<Disk>) {
+        let entries = reported(trashed(disk), "entries of the trash", disk.root());
+        disk.set_trash_bytes(entries.map(|(path, _, _)| file_bytes(&path)).sum());
     }
 
     pub(crate) fn measure_trash(&self, disk: &Arc<Disk>) {

@@ -9,7 +9,8 @@ use coffer_repo::Repository;
 use coffer_repo::copy::{LocalMover, Mover};
 use coffer_repo::verify::{PackContents, PackDamage};
 use coffer_stdx::per_process::PerProcess;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, Result, background};
+use coffer_store::requests::Activity;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, stream};
@@ -21,6 +22,8 @@ use tonic::{Request, Response, Status};
 
 /// Limits concurrent transfers across all jobs, and with that their memory.
 static TRANSFERS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(4));
+/// The same for copies of an archive, which must not wait for transfers of a low priority.
+static ARCHIVE_TRANSFERS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(4));
 
 #[derive(Clone)]
 pub(crate) struct CopiesService {
@@ -51,7 +54,15 @@ impl CopiesService {
     }
 
     async fn copy(self, work: v1::CopyPacks, done: Arc<AtomicU64>) -> Result<String> {
+        if work.source.as_ref().is_some_and(|storage| Activity::of_task(&storage.task_id) == Activity::ArchiveCopy) {
+            let _permit = ARCHIVE_TRANSFERS.acquire().await;
+            return self.move_packs(work, done).await;
+        }
         let _permit = TRANSFERS.acquire().await;
+        background::run(self.move_packs(work, done).boxed()).await
+    }
+
+    async fn move_packs(self, work: v1::CopyPacks, done: Arc<AtomicU64>) -> Result<String> {
         let (packs, (source, target)) = (serde_json::from_str(&work.packs).map_err(bad_json)?, self.open(&work).await?);
         // Only a repair needs the directory, so a full or failed disk does not stop a copy.
         let scratch = self.scratch().await.unwrap_or_else(|_| std::env::temp_dir());

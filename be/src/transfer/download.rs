@@ -14,8 +14,8 @@ use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
 use crate::transfer::limits::{
-    FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS, PENDING_FETCHES, TINY_FETCH_BYTES,
-    TINY_FETCH_SLOTS, TINY_FETCHES, download_batch_bytes,
+    DRILL_FETCH_SLOTS, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS,
+    PENDING_FETCHES, TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES, download_batch_bytes,
 };
 use crate::transfer::peer::{Peer, Request};
 use crate::transfer::piece::{self, Piece};
@@ -368,7 +368,8 @@ impl Downloader<'_> {
             reads.buffer_unordered(at_once).try_collect::<()>().await
         };
         let tiny = all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES, TINY_FETCHES);
-        futures::try_join!(all(others, &FETCH_SLOTS, FETCHES, PENDING_FETCHES), tiny).map(drop)
+        let slots = if coffer_stdx::background::is_current() { &DRILL_FETCH_SLOTS } else { &FETCH_SLOTS };
+        futures::try_join!(all(others, slots, FETCHES, PENDING_FETCHES), tiny).map(drop)
     }
 
     /// Read one range of a pack. In an encrypted pack, damage in a gap between the wanted blobs also fails the read, so

@@ -25,6 +25,8 @@ pub(super) const MIN_PACK_TARGET_BYTES: u64 = 8 << 20;
 pub(super) const MIN_UNBUFFERED_BYTES: u64 = 2 << 20;
 /// Limits concurrent fetches across all tasks.
 pub(super) static FETCH_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(FETCHES));
+/// The same for drills, whose low priority must not delay a restore.
+pub(super) static DRILL_FETCH_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(FETCHES));
 pub(super) const FETCHES: usize = 24;
 /// Maximum pending fetches per task, not counting tiny ones.
 pub(super) const PENDING_FETCHES: usize = 8;

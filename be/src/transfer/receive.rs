@@ -5,6 +5,7 @@
 //! `.tmp` directory, which is removed.
 
 use crate::task::context::ProgressSink;
+use crate::throttle;
 use crate::transfer::blob_writer::{BlobWriter, Destination};
 use crate::transfer::limits::FETCH_QUEUE;
 use crate::transfer::piece::Piece;
@@ -113,6 +114,7 @@ impl Sink {
     fn run(mut self, mut chunks: mpsc::Receiver<Bytes>) -> Result<()> {
         self.next_blob()?;
         while let Some(chunk) = coffer_stdx::blocking::recv(&mut chunks) {
+            throttle::admit(chunk.len() as u64);
             self.push(&chunk)?;
         }
         self.finish()

@@ -9,7 +9,6 @@
 //! if it succeeds.
 
 use crate::snapshot::bundle::{Size, TabletSnapshot};
-use crate::sync;
 use crate::task::context::{ProgressSink, TaskContext};
 use crate::transfer::base::Bases;
 use crate::transfer::checkpoint::{self, UploadCheckpoint};
@@ -19,6 +18,7 @@ use crate::transfer::limits::{
 use crate::transfer::pack_sizes::PackSizes;
 use crate::transfer::source::{self, FileAt, Source};
 use crate::transfer::{RunId, blocking, open, open_known, or_cancelled};
+use crate::{sync, throttle};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_repo::body::{entries, packed_bytes};
@@ -285,6 +285,7 @@ impl Uploader<'_> {
         let body = PackBody::new(files.to_vec(), move |bytes| {
             on_read();
             sent.add(bytes);
+            throttle::admit(bytes);
         });
         let stored = match packed_bytes(files) {
             bytes if unbuffered => self.repository.put_pack_unbuffered(&id, body, bytes).await,

@@ -50,7 +50,7 @@ impl Memory {
 
     /// Has the link probed at least once, and for as long as the result lives.
     pub(super) fn watch(&'static self, peer: &str, probe: Box<dyn Probe>) -> Option<watch::Receiver<Option<Fault>>> {
-        let (runtime, mut links) = (tokio::runtime::Handle::try_current().ok()?, self.links());
+        let (runtime, mut links) = (coffer_stdx::background::shared_runtime()?, self.links());
         if let Some(link) = links.get_mut(peer) {
             link.needed = Instant::now();
             return Some(link.outcomes.subscribe());

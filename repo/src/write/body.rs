@@ -88,7 +88,7 @@ pub struct PackBody {
 
 impl PackBody {
     /// Creates a body that starts reading `files` when it is first polled. `on_file_bytes` is called with the number of
-    /// file bytes sent and must not block. Must be called inside a tokio runtime.
+    /// file bytes sent, on a blocking thread. Must be called inside a tokio runtime.
     pub fn new(files: Vec<PackFile>, on_file_bytes: impl Fn(u64) + Send + 'static) -> PackBody {
         PackBody::spawn(files.into(), true, Failure::default(), on_file_bytes)
     }

@@ -179,7 +179,7 @@ impl Names {
             }
         }
         let ((ended, running), started, name) = (watch::channel(()), Instant::now(), host.to_owned());
-        tokio::runtime::Handle::try_current().ok()?.spawn(async move {
+        crate::background::shared_runtime()?.spawn(async move {
             let answer = lookup.await;
             entry_of(&mut self.entries(), &name).record(answer, started.elapsed());
             drop(ended);

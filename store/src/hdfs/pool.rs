@@ -42,13 +42,16 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A dummy configuration folder for hdfs-native, because Coffer has already read Hadoop's `*-site.xml` files.
 const DUMMY_CONF_DIR: &str = "/dev/null";
 
+/// The runtime of all HDFS calls. It has the normal priority, because the archive and HDFS's leases depend on it.
 pub(super) fn io() -> Result<Handle> {
     static IO: OnceLock<Result<Runtime>> = OnceLock::new();
-    let made = IO.get_or_init(|| {
+    fn start() -> Result<Runtime> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let built = builder.worker_threads(THREADS).thread_name("hdfs").enable_all().build();
         built.context(|| "start threads for HDFS")
-    });
+    }
+    let made =
+        IO.get().map_or_else(|| coffer_stdx::background::at_normal_priority(|| Ok(IO.get_or_init(start))), Ok)?;
     made.as_ref().map(|runtime| runtime.handle().clone()).map_err(Error::clone)
 }
 

@@ -80,7 +80,8 @@ async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
     if held.iter().all(|(_, tablets)| tablets.is_empty()) {
         return;
     }
-    let claims = meta.view(Claims::of);
+    // This visits every tablet, so it works on a clone and does not block commits.
+    let claims = Claims::of(&meta.view(State::clone));
     let drops = held.into_iter().flat_map(|(backend, tablets)| {
         let garbage = claims.garbage(tablets);
         let batches = garbage.chunks(DROP_BATCH).map(<[TabletId]>::to_vec);

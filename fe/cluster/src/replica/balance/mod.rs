@@ -34,6 +34,8 @@ const TICK: Duration = Duration::from_secs(1);
 /// Interval between scans of the catalog while nothing moves. A slow scan waits `IDLE_FACTOR` times its duration.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_FACTOR: u32 = 20;
+/// The least interval for each tablet: 100 seconds for 200,000. A backend that joins or leaves starts a scan at once.
+const IDLE_INTERVAL_PER_TABLET: Duration = Duration::from_micros(500);
 /// How long the set of live backends must be unchanged, so that backends added one by one are planned for together.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 /// A batch holds what the rate limit allows in this many seconds.
@@ -185,7 +187,11 @@ impl Leader {
             }
             last_batch.1 = 0;
             let Some(survey) = self.survey(nodes, now).await else { continue };
-            next_scan = now + IDLE_INTERVAL.max(now.elapsed() * IDLE_FACTOR);
+            let tablets = self
+                .replicas
+                .meta
+                .view(|state| state.all_partitions().map(|placed| placed.partition.tablets.len() as u32).sum::<u32>());
+            next_scan = now + IDLE_INTERVAL.max(now.elapsed() * IDLE_FACTOR).max(IDLE_INTERVAL_PER_TABLET * tablets);
             let activity = interruption.unwrap_or(match survey.obstacle {
                 Some(reason) => Activity::Waiting(reason),
                 None if survey.rounds.is_empty() => Activity::Balanced,
