@@ -185,9 +185,9 @@ pub(crate) struct StartArgs {
     /// The cluster's directory.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Seconds to wait until every process is alive.
-    #[arg(long, default_value_t = 60)]
-    pub(crate) timeout: u64,
+    /// Seconds to wait until every process is alive. Without it, the wait ends after 60 seconds without progress.
+    #[arg(long)]
+    pub(crate) timeout: Option<u64>,
 }
 
 #[derive(Debug, Args)]

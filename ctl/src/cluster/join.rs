@@ -2,8 +2,9 @@
 //! are reported alive. Idempotent: nodes that are already registered are skipped.
 
 use crate::cluster::state::{Home, Node, Role, State};
-use crate::http;
+use crate::cluster::wait::{Limit, Wait};
 use crate::sql::{Login, Row, Session};
+use crate::{http, screen};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 
@@ -15,11 +16,19 @@ const LOG_LINES: usize = 12;
 
 /// Wait until there is a leader and every backend and broker is reported alive.
 pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<()> {
-    let deadline = Instant::now() + limit;
+    until_ready_within(home, state, Limit::Total(limit)).await
+}
+
+fn begin_wait(home: &Home, state: &State, limit: Limit) -> Wait {
+    Wait::new(limit, state.processes.iter().map(|node| (node.name.clone(), home.log(&node.name))), Instant::now())
+}
+
+pub(super) async fn until_ready_within(home: &Home, state: &State, limit: Limit) -> Result<()> {
+    let mut wait = begin_wait(home, state, limit);
     let client = http::probe()?;
     for node in &state.processes {
         while !http::is_healthy(&client, &node.addresses.http, &home.config(&node.name)).await {
-            sleep_or_fail(home, state, deadline, || format!("{} does not answer", node.name)).await?;
+            sleep_or_fail(home, state, &mut wait, || format!("{} does not answer", node.name)).await?;
         }
     }
     let mut session = Session::new(login(home, state.mysql()?));
@@ -30,7 +39,7 @@ pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<
             Err(error) if error.kind() == ErrorKind::Denied => format!("{error} (set {PASSWORD} to root's password)"),
             Err(error) => error.to_string(),
         };
-        sleep_or_fail(home, state, deadline, || missing).await?;
+        sleep_or_fail(home, state, &mut wait, || missing).await?;
     }
 }
 
@@ -45,7 +54,7 @@ fn login(home: &Home, address: &str) -> Login {
 
 /// Register a frontend before its first start.
 pub(crate) async fn add_frontend(home: &Home, state: &State, node: &Node) -> Result<()> {
-    let deadline = Instant::now() + ADD_FRONTEND_TIMEOUT;
+    let mut wait = begin_wait(home, state, Limit::Total(ADD_FRONTEND_TIMEOUT));
     let mut session = Session::new(login(home, state.mysql()?));
     loop {
         let failed = match session.query("SHOW FRONTENDS").await {
@@ -59,7 +68,7 @@ pub(crate) async fn add_frontend(home: &Home, state: &State, node: &Node) -> Res
             }
             Err(error) => error.to_string(),
         };
-        sleep_or_fail(home, state, deadline, || failed).await?;
+        sleep_or_fail(home, state, &mut wait, || failed).await?;
     }
 }
 
@@ -114,13 +123,14 @@ fn is_true(text: &str) -> bool {
 }
 
 /// Sleep for one poll interval. Fails if a process has exited or the deadline has passed.
-async fn sleep_or_fail(home: &Home, state: &State, deadline: Instant, missing: impl FnOnce() -> String) -> Result<()> {
+async fn sleep_or_fail(home: &Home, state: &State, wait: &mut Wait, missing: impl FnOnce() -> String) -> Result<()> {
     if let Some(dead) = state.processes.iter().find(|node| node.process.is_some() && !node.is_running()) {
         let log = home.log(&dead.name);
         let tail = tail(&std::fs::read_to_string(&log).unwrap_or_default());
         return Err(Error::unavailable(format!("{} ended; its log {} ends with:\n{tail}", dead.name, log.display())));
     }
-    if Instant::now() >= deadline {
+    wait.progress(Instant::now()).iter().for_each(|line| screen::stderr_line(line));
+    if Instant::now() >= wait.deadline {
         let logs = home.dir().join("logs");
         return Err(Error::timeout(format!(
             "the cluster is not ready in time: {}; logs in {}",

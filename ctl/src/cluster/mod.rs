@@ -10,6 +10,7 @@ mod layout;
 mod ports;
 pub mod process;
 pub mod state;
+mod wait;
 
 use crate::cli::{ClusterCommand, DownArgs, Output, StartArgs, StatusArgs, StopArgs, UpArgs};
 use crate::{http, interrupt, screen};
@@ -19,7 +20,9 @@ use process::Identity;
 use rustix::process::Signal;
 use state::{Home, Node, Role, State};
 use std::time::Duration;
+use wait::Limit;
 
+const START_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
@@ -71,7 +74,8 @@ pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
         fsx::write_durably(&home.config(&node.name), text.as_bytes())?;
     }
     home.save(&state)?;
-    let ready = interrupt::run_until_signal(launch(&home, &mut state, Duration::from_secs(args.timeout))).await;
+    let ready =
+        interrupt::run_until_signal(launch(&home, &mut state, Limit::Total(Duration::from_secs(args.timeout)))).await;
     if ready.is_err() {
         // Stop all processes if `up` failed or was interrupted. Logs and data are kept for diagnosis, and `start` can
         // retry.
@@ -87,7 +91,8 @@ async fn start(args: &StartArgs) -> Result<()> {
     let _lock = home.lock()?;
     let stopped = state.processes.iter().filter(|node| !node.is_running());
     ports::require_free(&required_ports(stopped), "stop what uses them and try again")?;
-    launch(&home, &mut state, Duration::from_secs(args.timeout)).await?;
+    let limit = args.timeout.map(Duration::from_secs).map_or(Limit::WithoutProgress(START_STALL_TIMEOUT), Limit::Total);
+    launch(&home, &mut state, limit).await?;
     print_connection_help(&home, &state)
 }
 
@@ -213,17 +218,17 @@ fn text(seen: &[NodeStatus<'_>]) -> String {
 }
 
 /// Start the stopped processes and wait until the cluster is ready.
-async fn launch(home: &Home, state: &mut State, limit: Duration) -> Result<()> {
+async fn launch(home: &Home, state: &mut State, limit: Limit) -> Result<()> {
     let found: Vec<Identity> = state.processes.iter().filter_map(|node| node.process).collect();
     let found: Vec<Identity> = found.into_iter().filter(|process| process.is_running()).collect();
     start_missing(home, state).await?;
-    let ready = join::until_ready(home, state, limit).await;
+    let ready = join::until_ready_within(home, state, limit).await;
     if ready.is_ok() || found.iter().all(|process| process.is_running()) {
         return ready;
     }
     // A process that was killed just before this call still looked alive and was skipped, so start it now.
     start_missing(home, state).await?;
-    join::until_ready(home, state, limit).await
+    join::until_ready_within(home, state, limit).await
 }
 
 /// Starts the stopped processes. Each frontend except the first is added to the cluster before its first start, because
