@@ -42,5 +42,5 @@ ALL = [
     Section("migration", "tests/bench/migration standby passes"),
     Section("migration-aged", "tests/bench/migration cutover --days 30"),
     Section("native", f"{NATIVE} space speed files --tls --mib 256 --snapshots 10 --rounds 5 --files 100000"),
-    Section("fleet-site-b", "tests/bench/fleet aged --site B --phases restore-one restore-all --sources safe"),
+    Section("fleet-site-b", "tests/bench/fleet aged --site B --phases status restore-one restore-all --sources safe"),
 ]
