@@ -154,6 +154,10 @@ impl Visit {
         *oldest = Some(oldest.map_or(started, |oldest| oldest.min(started)));
     }
 
+    pub(crate) fn has_result_before(&self, time: Instant) -> bool {
+        lock(&self.oldest_read).is_some_and(|started| started < time)
+    }
+
     /// The age of the oldest result on the page.
     pub(crate) fn age(&self) -> Duration {
         lock(&self.oldest_read).map(|started| started.elapsed()).unwrap_or_default()

@@ -76,3 +76,16 @@ async fn a_timeline_shows_a_listing_of_the_last_minutes_with_its_age() {
     tokio::task::yield_now().await;
     assert!(follow(&browser, path).await.1 > 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_not_extended_by_what_was_archived_after_its_listing() {
+    let (browser, path) = (Browser::logged_in("root").await, "/timeline?database=d");
+    browser.cluster.answer("SHOW PROC '/protection", ["ArchiveRepository", "LossSeconds"], vec![["r", "0"]]);
+    let range = ["RANGE", "RESTORABLE", "2026-01-01 10:00", "2026-01-01 11:00"];
+    browser.cluster.answer("SHOW RECOVERY POINTS", ["Kind", "State", "StartTime", "EndTime"], vec![range]);
+    *browser.cluster.slow.lock().unwrap() = Some("SHOW RECOVERY POINTS");
+    assert!(!follow(&browser, path).await.0.contains("2026-01-01 11:00"));
+    advance(Duration::from_secs(60)).await;
+    let (text, _) = follow(&browser, path).await;
+    assert!(text.contains("2026-01-01 11:00"), "{text}");
+}

@@ -17,6 +17,7 @@ use coffer_stdx::{ErrorKind, Result};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// The choices of how far back to show, in hours.
 const PERIODS: [(&str, &str); 5] =
@@ -35,7 +36,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
 struct Live {
     protection: Table,
     /// When `protection` was asked for.
-    asked_ms: i64,
+    asked: Option<Instant>,
     statements: Table,
     recycled: Table,
 }
@@ -43,14 +44,14 @@ struct Live {
 impl Live {
     async fn read(visit: &Visit, database: &str) -> Result<Option<Live>> {
         let protection = visit.start(&sql::proc(&["protection", database])?)?;
-        let asked_ms = format::now_ms() - protection.started.elapsed().as_millis() as i64;
+        let asked = Some(protection.started);
         let recycled = visit.read(&sql::proc(&["recycle_bin", database])?).await?;
         let statements = match visit.read(&sql::proc(&["history", database])?).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Some(Live { recycled, ..Live::default() })),
             read => read?,
         };
         let Some(protection) = visit.wait(protection).await.transpose()? else { return Ok(None) };
-        Ok(Some(Live { protection: Arc::unwrap_or_clone(protection), asked_ms, statements, recycled }))
+        Ok(Some(Live { protection: Arc::unwrap_or_clone(protection), asked, statements, recycled }))
     }
 
     fn cell(&self, column: &str) -> Option<&str> {
@@ -62,10 +63,12 @@ impl Live {
         self.cell("FormerName")
     }
 
-    /// The time up to which `repository` has every change.
-    fn archived_ms(&self, repository: &str) -> Option<i64> {
+    /// The time up to which `repository` has every change. Unknown if the page has a listing from before `protection`,
+    /// because the archive may have had a gap since that listing, and its copy may have stalled.
+    fn archived_ms(&self, visit: &Visit, repository: &str) -> Option<i64> {
+        let age = self.asked.filter(|asked| !visit.has_result_before(*asked))?.elapsed();
         self.cell("ArchiveRepository").filter(|name| *name == repository)?;
-        Some(self.asked_ms - 1_000 * self.cell("LossSeconds")?.parse::<i64>().ok()?)
+        Some(format::now_ms() - age.as_millis() as i64 - 1_000 * self.cell("LossSeconds")?.parse::<i64>().ok()?)
     }
 }
 
@@ -106,7 +109,7 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
     let repository = chosen.unwrap_or_default();
     // A copy with the same last record is as current as the archive.
     let archived_ms = |listed: &Listed<'_>| {
-        live.archived_ms(repository).filter(|_| listed.last_record() == listings[0].last_record())
+        live.archived_ms(visit, repository).filter(|_| listed.last_record() == listings[0].last_record())
     };
     let [all, copied] =
         [0, 1].map(|at| listings.get(at).map(|listed| listed.points(archived_ms(listed))).unwrap_or_default());
