@@ -8,7 +8,7 @@ use coffer_stdx::Result;
 use coffer_stdx::error::Context;
 use coffer_store::Entry;
 use futures::TryStreamExt;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 /// Fewer labels are listed as fast one by one.
 const MIN_LABELS: usize = 3;
@@ -16,6 +16,10 @@ const MIN_LABELS: usize = 3;
 const MIN_SCATTERED_LABELS: usize = 8;
 /// Such a listing is abandoned after this many entries per wanted label: a quarter of the requests of listing each.
 const MAX_ENTRIES_PER_LABEL: usize = 250;
+/// The pages of a listing come one after the other, so more labels than this are divided among concurrent listings.
+const MAX_LABELS_PER_LISTING: usize = 10_000;
+/// Each further listing costs at most one more request.
+const MAX_LISTINGS: usize = 32;
 
 /// The entries of one label's folder, without those that an OS or tool left behind.
 #[derive(Debug, Default)]
@@ -47,11 +51,13 @@ impl Repository {
     pub(super) async fn bulk_listing(&self, labels: &[String], selection: Selection<'_>) -> Result<ByLabel> {
         let scanned = match selection {
             Selection::AllStartingWith(start) if labels.len() >= MIN_LABELS => {
-                self.scan_labels(start, MAX_SMALL_OBJECTS).await?
+                let is_divided = labels.len() > MAX_LABELS_PER_LISTING && !self.store.has_folders();
+                let parts = if is_divided { divide(labels, MAX_LABELS_PER_LISTING) } else { vec![start] };
+                self.scan_parts(start, &parts, MAX_SMALL_OBJECTS).await?
             }
             Selection::Scattered if labels.len() >= MIN_SCATTERED_LABELS && !self.store.has_folders() => {
                 let (start, limit) =
-                    (common_start(labels), MAX_SMALL_OBJECTS.min(labels.len() * MAX_ENTRIES_PER_LABEL));
+                    (common_start(labels.iter()), MAX_SMALL_OBJECTS.min(labels.len() * MAX_ENTRIES_PER_LABEL));
                 let is_too_long = self.summary_cache.as_ref().is_some_and(|cache| cache.object_count(start) > limit);
                 if is_too_long { None } else { self.scan_labels(start, limit).await? }
             }
@@ -67,6 +73,11 @@ impl Repository {
 
     /// The folders of the labels that begin with `start`; `None` if one listing of `limit` entries cannot tell.
     pub(super) async fn scan_labels(&self, start: &str, limit: usize) -> Result<Option<ByLabel>> {
+        self.scan_parts(start, &[start], limit).await
+    }
+
+    /// Like [`Repository::scan_labels`], with one listing for each of the longer prefixes in `parts`.
+    async fn scan_parts(&self, start: &str, parts: &[&str], limit: usize) -> Result<Option<ByLabel>> {
         // HDFS would take a request per folder too. A directory is walked within one request.
         if self.store.has_folders() && !self.may_be_mount_point() {
             return Ok(None);
@@ -75,8 +86,9 @@ impl Repository {
             self.summary_cache.iter().for_each(|cache| cache.record_object_count(start, count, is_complete))
         };
         let start = self.layout.snapshot_folder(start);
+        let parts = Vec::from_iter(parts.iter().map(|part| self.layout.snapshot_folder(part)));
         let scan = async {
-            let (mut entries, mut found) = (self.store.scan(std::slice::from_ref(&start)).await?, ByLabel::new());
+            let (mut entries, mut found) = (self.store.scan(&parts).await?, ByLabel::new());
             for count in 0..=limit {
                 let Some(entry) = entries.try_next().await? else {
                     note(count, true);
@@ -94,8 +106,47 @@ impl Repository {
     }
 }
 
-fn common_start(labels: &[String]) -> &str {
-    let (Some(first), Some(last)) = (labels.iter().min(), labels.iter().max()) else { return "" };
+/// Prefixes of which each label has exactly one. Where the names allow it, at most `max_labels` share a prefix.
+fn divide(labels: &[String], max_labels: usize) -> Vec<&str> {
+    let mut sorted = Vec::from_iter(labels);
+    sorted.sort();
+    let (mut pending, mut starts) = (VecDeque::from([&sorted[..]]), Vec::new());
+    while let Some(group) = pending.pop_front() {
+        let start = common_start(group.iter().copied());
+        let next = |label: &str| label[start.len()..].chars().next();
+        let parts = Vec::from_iter(group.chunk_by(|left, right| next(left) == next(right)));
+        // The listing of a label such as `daily` would also return `daily_1`.
+        if group.len() <= max_labels || group[0] == start || starts.len() + pending.len() + parts.len() > MAX_LISTINGS {
+            starts.push(start);
+        } else {
+            pending.extend(parts);
+        }
+    }
+    starts
+}
+
+fn common_start<'a>(labels: impl Iterator<Item = &'a String> + Clone) -> &'a str {
+    let (Some(first), Some(last)) = (labels.clone().min(), labels.max()) else { return "" };
     let shared = first.chars().zip(last.chars()).take_while(|(left, right)| left == right);
     &first[..shared.map(|(character, _)| character.len_utf8()).sum()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_label_is_in_exactly_one_of_the_divided_listings() {
+        let runs = (0..3_000).map(|n| format!("daily_shop_{}_{}", n % 100, n / 100));
+        for (others, count) in [(&[][..], 10), (&["manual", "é1", "è1"], 13), (&["daily_shop_"], 1)] {
+            let labels = Vec::from_iter(runs.clone().chain(others.iter().map(ToString::to_string)));
+            assert_eq!(divide(&labels, 400).len(), count);
+            for starts in [1, 40, 400, 4_000].map(|max_labels| divide(&labels, max_labels)) {
+                assert!(starts.len() <= MAX_LISTINGS);
+                assert!(
+                    labels.iter().all(|label| starts.iter().filter(|start| label.starts_with(**start)).count() == 1)
+                );
+            }
+        }
+    }
 }
