@@ -4,10 +4,13 @@ mod optimizer;
 
 use super::*;
 use crate::fixtures::Memory;
+use crate::rewrite::dialect::Part;
+use crate::scan::pin::Clock;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::account::{AccountName, Digests, Grantee, Privilege, Scope};
 use coffer_fe_meta::command::{AccountChange, Command, NewPartition, NewTable, Outcome};
 use coffer_fe_raft::Meta;
+use coffer_fe_sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TransactionId};
 use coffer_stdx::ErrorKind;
 use coffer_table::{Bound, ColumnType, KeyRange, Scalar, Schema};
@@ -156,6 +159,17 @@ async fn a_statement_may_name_the_partitions_it_reads() {
     assert_eq!(ask(&engine, "SELECT * FROM t PARTITION low").await.unwrap_err().number(), 1064);
     let plan = ask(&engine, "EXPLAIN SELECT * FROM t PARTITION (low)").await.unwrap().concat().join(" ");
     assert!(plan.contains("ScanExec: table=t, partitions=1/2, tablets=1"), "{plan}");
+}
+
+#[tokio::test]
+async fn a_worker_receives_only_the_tablets_of_the_named_partitions() {
+    let (_engine, _, meta) = engine().await;
+    let part =
+        Part { table: "t".to_owned(), partitions: vec!["high".to_owned()], versions: Default::default(), as_of: None };
+    let (parts, clock) = ([("part".to_owned(), part)].into(), Clock { now_ms: 0, zone: "UTC".to_owned() });
+    let names = ["part", "t"].map(|name| ObjectName { database: None, name: name.to_owned() });
+    let pinned = meta.view(|state| Pinned::named(state, &names, &parts, Some("d"), &root(), &clock)).unwrap();
+    assert_eq!(["part", "t"].map(|name| pinned.databases["d"][name].table.tablets().count()), [1, 2]);
 }
 
 #[tokio::test]

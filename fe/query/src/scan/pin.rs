@@ -12,7 +12,7 @@ use coffer_fe_meta::error::{table_denied, unknown_partition, unknown_table};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::as_of;
 use coffer_fe_sql::ast::ObjectName;
-use coffer_proto::ids::{BackendId, DbId, PartitionId, TabletId};
+use coffer_proto::ids::{BackendId, DbId, TabletId};
 use coffer_stdx::Result;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +31,8 @@ pub(crate) struct PinnedTable {
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
     /// Whether the table's rows may be read. If not, the table is only listed in `information_schema`.
     pub(crate) readable: bool,
-    /// The partitions of the statement's PARTITION clause, if it has one.
-    only: Option<BTreeSet<PartitionId>>,
+    /// The number of its partitions, including those that `table` lacks because a PARTITION clause does not name them.
+    pub(crate) partition_count: usize,
     /// Only the rows loaded after this version are read; 0 for all.
     pub(crate) after_version: u64,
     /// The database, if it is an attached snapshot.
@@ -135,12 +135,11 @@ impl Pinned {
             };
             let past = part.and_then(|part| part.as_of.as_ref()).map(at).transpose()?;
             let table = past.as_ref().unwrap_or(table);
-            let mut found = PinnedTable::new(state, database.id, table, true);
+            let chosen = with_partitions(table, part.map_or(&[], |part| &part.partitions))?;
+            let mut found = PinnedTable::new(state, database.id, &chosen, true);
+            found.partition_count = table.partitions.len();
             let mut known_as = table.name.clone();
             if let Some(part) = part {
-                let find = |name: &String| table.partition(name).ok_or_else(|| unknown_partition(name, &table.name));
-                let chosen = part.partitions.iter().map(|name| find(name).map(|partition| partition.id));
-                found.only = Some(chosen.collect::<Result<_>>()?).filter(|_| !part.partitions.is_empty());
                 found.limit_versions(part.versions)?;
                 known_as.clone_from(&name.name);
             }
@@ -166,6 +165,18 @@ impl Pinned {
         self.databases.retain(|name, _| rights.sees_database(name));
         Ok(Pinned { grants: granted(state, who), ..self })
     }
+}
+
+/// The table with only the named partitions, or with all if `names` is empty. The worker receives every pinned tablet, and
+/// drills and cutovers run one query for each partition.
+fn with_partitions(table: &Table, names: &[String]) -> Result<Table> {
+    let mut chosen = table.clone();
+    if !names.is_empty() {
+        let find = |name: &String| table.partition(name).ok_or_else(|| unknown_partition(name, &table.name));
+        chosen.partitions =
+            names.iter().map(|name| find(name).map(|one| (one.id, one.clone()))).collect::<Result<_>>()?;
+    }
+    Ok(chosen)
 }
 
 /// Resolves a synthetic table name, which replaced a PARTITION clause, to the real table. Other names are unchanged.
@@ -222,10 +233,10 @@ impl PinnedTable {
         }
         let holders: BTreeSet<BackendId> = table.tablets().flat_map(|(_, tablet)| tablet.replicas.clone()).collect();
         PinnedTable {
+            partition_count: table.partitions.len(),
             table: Arc::new(table),
             addresses: addresses(state, holders),
             readable,
-            only: None,
             after_version: 0,
             attached: attachment.map(|_| db),
         }
@@ -239,8 +250,7 @@ impl PinnedTable {
         self.after_version = versions.after;
         let Some(version) = versions.upto else { return Ok(()) };
         let table = Arc::make_mut(&mut self.table);
-        for id in self.only.iter().flatten() {
-            let Some(partition) = table.partitions.get_mut(id) else { continue };
+        for partition in table.partitions.values_mut() {
             if version > partition.visible_version {
                 return Err(coffer_stdx::Error::invalid(format!(
                     "partition {} of table '{}' has no version {version}; its visible version is {}",
@@ -252,16 +262,11 @@ impl PinnedTable {
         Ok(())
     }
 
-    pub(crate) fn includes(&self, partition: &Partition) -> bool {
-        self.only.as_ref().is_none_or(|only| only.contains(&partition.id))
-    }
-
     /// The tablets to scan: those in `buckets` of each partition that `wanted` accepts and that has versions to read.
     pub(crate) fn reads(&self, wanted: impl Fn(&Partition) -> bool, buckets: &Buckets) -> Vec<TabletRead> {
         let partitions = self.table.partitions.values();
-        let partitions = partitions.filter(|part| {
-            part.visible_version > FIRST_VERSION.max(self.after_version) && self.includes(part) && wanted(part)
-        });
+        let partitions =
+            partitions.filter(|part| part.visible_version > FIRST_VERSION.max(self.after_version) && wanted(part));
         partitions
             .flat_map(|partition| {
                 let count = partition.tablets.len();

@@ -96,9 +96,9 @@ impl CofferTable {
         let table = &self.pinned.table;
         let buckets = Buckets::new(table, filters);
         let allowed = Allowed::new(&key_columns(table), filters);
-        let total = table.partitions.len();
+        let total = self.pinned.partition_count;
         let tablets = self.pinned.reads(|partition| allowed.may_hold(partition.range.as_ref()), &buckets);
-        let holds = |part: &&Partition| self.pinned.includes(part) && allowed.may_hold(part.range.as_ref());
+        let holds = |part: &&Partition| allowed.may_hold(part.range.as_ref());
         let chosen = table.partitions.values().filter(holds).count();
         let count = tablets.len();
         let standing = |tablet: &TabletRead, backend| ReplicaRank::of(self.source.as_ref(), tablet, backend);
