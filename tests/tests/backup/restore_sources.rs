@@ -222,3 +222,22 @@ async fn replicas_return_with_a_backend_that_was_down() -> Outcome {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_knows_every_replica_when_a_large_restore_finishes() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(1).brokers(0)).await?;
+    let db = site.database("d").await?;
+    db.run("CREATE TABLE wide (k INT) DISTRIBUTED BY HASH(k) BUCKETS 2100 PROPERTIES ('replication_num' = '1')")
+        .await?;
+    db.run("INSERT INTO wide VALUES (1)").await?;
+    db.run("BACKUP SNAPSHOT s TO d PROPERTIES ('wait' = 'true')").await?;
+    db.run("RESTORE SNAPSHOT e.s FROM d").await?;
+    // A pause between these polls would give the backend time for its next full report.
+    let (mut sql, began) = (db.sql(), std::time::Instant::now());
+    while sql.query("SHOW RESTORE FROM e").await?[0].get("State") != "FINISHED" {
+        ensure!(began.elapsed() < TIMEOUT, "the restore did not finish");
+    }
+    let replicas = sql.query("SHOW TABLETS FROM e.wide").await?;
+    assert_eq!(replicas.iter().filter(|row| row.get("Version") == "2").count(), 2_100);
+    Ok(())
+}

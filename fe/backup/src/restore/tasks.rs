@@ -18,6 +18,10 @@ use coffer_stdx::{Error, Result};
 use coffer_table::schema::RestoreSchema;
 use std::collections::BTreeSet;
 
+/// A backend's result describes at most this many tablets. The leader would take any others for missing until the next full
+/// report, so that a standby's next pass would restore them again.
+const TABLETS_PER_ACTIVATION: usize = 2_000;
+
 /// State shared by the downloads of one restore under one leader.
 #[derive(Default)]
 pub(crate) struct Downloads {
@@ -128,18 +132,19 @@ pub(crate) async fn purge(context: &Context, job: JobId, backend: BackendId) -> 
 
 pub(crate) async fn activate(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
     let job = runner.id;
-    let tablet_ids = task.tablets.iter().map(|(tablet, _)| tablet.0).collect();
-    let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
-    match runner.send(task.key, backend, format!("activate/{job}/{backend}"), work).await? {
-        Some(Output::Tablets(done)) => match failures(done.failures).into_iter().next() {
-            Some((tablet, error)) => {
-                Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")))
-            }
-            None => rebuild::run(&runner.context, job, backend).await.map(|()| Fact::Done),
-        },
-        None => rebuild::run(&runner.context, job, backend).await.map(|()| Fact::Done),
-        other => Err(unexpected(backend, "ActivateTablets", other.as_ref())),
+    for (part, tablets) in task.tablets.chunks(TABLETS_PER_ACTIVATION).enumerate() {
+        let tablet_ids = tablets.iter().map(|(tablet, _)| tablet.0).collect();
+        let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
+        let done = match runner.send(task.key, backend, format!("activate/{job}/{backend}-{part}"), work).await? {
+            Some(Output::Tablets(done)) => done,
+            None => continue,
+            other => return Err(unexpected(backend, "ActivateTablets", other.as_ref())),
+        };
+        if let Some((tablet, error)) = failures(done.failures).into_iter().next() {
+            return Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")));
+        }
     }
+    rebuild::run(&runner.context, job, backend).await.map(|()| Fact::Done)
 }
 
 /// Whether the backup history proves that the snapshot was taken from an earlier state of this cluster.
