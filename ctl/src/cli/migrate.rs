@@ -64,9 +64,9 @@ pub(crate) struct MigrateArgs {
     /// Migrate every database of the source, also those that are created during --follow.
     #[arg(long, conflicts_with_all = ["databases", "tables"])]
     pub(crate) all_databases: bool,
-    /// How many databases are copied at a time.
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
-    pub(crate) parallel: u8,
+    /// How many databases are copied at a time. Default: 8, and 32 while a cutover pauses writes.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+    parallel: Option<u8>,
     /// Only these tables, separated by commas. Default: the whole database.
     #[arg(long, value_delimiter = ',', conflicts_with = "mode")]
     pub(crate) tables: Vec<String>,
@@ -109,6 +109,15 @@ pub(crate) struct MigrateArgs {
 }
 
 impl MigrateArgs {
+    pub(crate) fn parallel(&self) -> usize {
+        self.parallel.unwrap_or(8).into()
+    }
+
+    /// The last passes move few bytes, and mostly wait for the repository's answers.
+    pub(crate) fn parallel_in_pause(&self) -> usize {
+        self.parallel.unwrap_or(32).into()
+    }
+
     /// Whether the output has the form for several databases, even if there is only one at the moment.
     pub(crate) fn has_many(&self) -> bool {
         self.databases.len() != 1 || self.is_for_all()

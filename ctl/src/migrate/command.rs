@@ -30,13 +30,18 @@ pub(super) struct Planned {
 
 /// Runs `--parallel` pieces of work at a time, and returns their results in the given order.
 pub(super) fn in_parallel<'a, T: Send + 'a>(args: &MigrateArgs, work: Vec<BoxFuture<'a, T>>) -> BoxFuture<'a, Vec<T>> {
+    at_a_time(args.parallel(), work)
+}
+
+/// Like [`in_parallel`], with another limit.
+pub(super) fn at_a_time<'a, T: Send + 'a>(limit: usize, work: Vec<BoxFuture<'a, T>>) -> BoxFuture<'a, Vec<T>> {
     let numbered =
         Vec::from_iter(work.into_iter().enumerate().map(|(at, one)| one.map(move |done| (at, done)).boxed()));
     let in_order = |mut all: Vec<(usize, T)>| {
         all.sort_by_key(|(at, _)| *at);
         all.into_iter().map(|(_, done)| done).collect()
     };
-    stream::iter(numbered).buffer_unordered(args.parallel.into()).collect().map(in_order).boxed()
+    stream::iter(numbered).buffer_unordered(limit).collect().map(in_order).boxed()
 }
 
 /// Rejects a name that is empty or would break the quoting in SQL statements.

@@ -42,7 +42,7 @@ pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, all: Ve
         let follower = Follower {
             command,
             display,
-            turns: Semaphore::new(args.parallel.into()),
+            turns: Semaphore::new(args.parallel()),
             sweeper: Sweeper::default(),
             accounts: Periodic::new(if args.has_many() { args.interval } else { Duration::ZERO }),
             left_behind: Mutex::default(),

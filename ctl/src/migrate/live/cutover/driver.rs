@@ -4,7 +4,7 @@ use super::group::{Group, Steps};
 use super::machine::{Facts, Step};
 use super::member::Member;
 use crate::migrate::board::Board;
-use crate::migrate::command::{Command, in_parallel};
+use crate::migrate::command::{Command, at_a_time, in_parallel};
 use crate::migrate::database::Properties;
 use crate::migrate::live::admission::{self, Admission};
 use crate::migrate::live::cleanup::Sweeper;
@@ -125,7 +125,8 @@ impl<'a> Driver<'a> {
             };
             work.push(one.boxed());
         }
-        in_parallel(args, work).await.into_iter().flatten().collect()
+        let limit = if paused_at.is_some() { args.parallel_in_pause() } else { args.parallel() };
+        at_a_time(limit, work).await.into_iter().flatten().collect()
     }
 
     fn links_of(&mut self, steps: &Steps) -> Vec<&mut Link> {
