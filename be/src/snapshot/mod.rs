@@ -56,7 +56,10 @@ impl RunId {
 /// renames.
 pub(crate) async fn commit(batches: BTreeMap<PathBuf, Batch>) -> Result<()> {
     let commits = batches.into_iter().map(|(root, batch)| async move {
-        tokio::task::spawn_blocking(move || batch.commit(&root))
+        // Loads share this sync, so a drill must not run it at its low priority.
+        coffer_stdx::background::shared_runtime()
+            .unwrap_or_else(tokio::runtime::Handle::current)
+            .spawn_blocking(move || batch.commit(&root))
             .await
             .map_err(|error| Error::bug(format!("commit of directories: {error}")))?
     });

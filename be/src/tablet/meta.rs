@@ -211,8 +211,12 @@ impl TabletMeta {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<TabletMeta> {
-        let meta: TabletMeta = decode(bytes)?;
+        let mut meta: TabletMeta = decode(bytes)?;
         meta.check()?;
+        // Decoding reserves at least four elements in each list, and a backend keeps the metas of all its tablets.
+        meta.rowsets.iter_mut().for_each(|rowset| rowset.files.shrink_to_fit());
+        meta.rowsets.shrink_to_fit();
+        meta.provenance.iter_mut().for_each(|provenance| provenance.pieces.shrink_to_fit());
         Ok(meta)
     }
 

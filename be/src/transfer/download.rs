@@ -15,7 +15,7 @@ use crate::tablet::{TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
 use crate::transfer::limits::{
     DRILL_FETCH_SLOTS, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS,
-    PENDING_FETCHES, TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES, download_batch_bytes,
+    PENDING_FETCHES, TINY_DRILL_FETCH_SLOTS, TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES, download_batch_bytes,
 };
 use crate::transfer::peer::{Peer, Request};
 use crate::transfer::piece::{self, Piece};
@@ -367,8 +367,11 @@ impl Downloader<'_> {
                 stream::iter(reads).map(|(fetch, piece)| self.read_range(fetch, piece, pending, slots, targets));
             reads.buffer_unordered(at_once).try_collect::<()>().await
         };
-        let tiny = all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES, TINY_FETCHES);
-        let slots = if coffer_stdx::background::is_current() { &DRILL_FETCH_SLOTS } else { &FETCH_SLOTS };
+        let (slots, tiny_slots) = match coffer_stdx::background::is_current() {
+            true => (&DRILL_FETCH_SLOTS, &TINY_DRILL_FETCH_SLOTS),
+            false => (&FETCH_SLOTS, &TINY_FETCH_SLOTS),
+        };
+        let tiny = all(tiny, tiny_slots, TINY_FETCHES, TINY_FETCHES);
         futures::try_join!(all(others, slots, FETCHES, PENDING_FETCHES), tiny).map(drop)
     }
 

@@ -32,6 +32,8 @@ pub(super) const FETCHES: usize = 24;
 pub(super) const PENDING_FETCHES: usize = 8;
 /// Limits concurrent fetches of up to [`TINY_FETCH_BYTES`], which are latency-bound and skip [`FETCH_SLOTS`].
 pub(super) static TINY_FETCH_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(TINY_FETCHES));
+/// The same for drills.
+pub(super) static TINY_DRILL_FETCH_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(TINY_FETCHES / 2));
 pub(super) const TINY_FETCHES: usize = 32;
 pub(super) const TINY_FETCH_BYTES: u64 = 1 << 20;
 /// Limits concurrent streams from peers across all tasks.
