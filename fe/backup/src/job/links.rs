@@ -1,7 +1,7 @@
 //! The leader's record of which backends hold snapshots of a backup's tablets. Pure.
 
 use coffer_proto::ids::{BackendId, TabletId};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 /// Number of replicas that snapshot (hard-link) each tablet. Compaction eventually merges the pinned version away, so
 /// with one snapshot, losing its backend could lose the only copy of that version.
@@ -15,7 +15,8 @@ struct TabletLinks {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
-    tablets: HashMap<TabletId, TabletLinks>,
+    /// Each plan looks up all tablets in about the order of their ids, so a hash map would miss the CPU cache for each.
+    tablets: BTreeMap<TabletId, TabletLinks>,
     count: usize,
 }
 

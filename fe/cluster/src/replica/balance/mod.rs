@@ -191,7 +191,8 @@ impl Leader {
                 .replicas
                 .meta
                 .view(|state| state.all_partitions().map(|placed| placed.partition.tablets.len() as u32).sum::<u32>());
-            next_scan = now + IDLE_INTERVAL.max(now.elapsed() * IDLE_FACTOR).max(IDLE_INTERVAL_PER_TABLET * tablets);
+            let rest = if survey.obstacle.is_some() { Duration::ZERO } else { IDLE_INTERVAL_PER_TABLET * tablets };
+            next_scan = now + IDLE_INTERVAL.max(now.elapsed() * IDLE_FACTOR).max(rest);
             let activity = interruption.unwrap_or(match survey.obstacle {
                 Some(reason) => Activity::Waiting(reason),
                 None if survey.rounds.is_empty() => Activity::Balanced,
