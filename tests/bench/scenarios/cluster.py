@@ -244,8 +244,8 @@ class Site:
         raise OSError(f"no free port in {self.port_range}")
 
     @contextlib.contextmanager
-    def repository(self) -> Iterator[Path]:
-        with tempfile.TemporaryDirectory(prefix="storage-", dir=self.work) as storage:
+    def repository(self, parent: Path | None = None) -> Iterator[Path]:
+        with tempfile.TemporaryDirectory(prefix="storage-", dir=parent or self.work) as storage:
             yield Path(storage) / "safe"
 
     @contextlib.contextmanager

@@ -63,7 +63,7 @@ def write(both: Pair, acknowledged: dict[str, int], stop: threading.Event) -> No
 def run(site: Site, args: argparse.Namespace) -> None:
     storage = f"{args.days} days of history, {args.delay} ms per request" if args.days else "local repositories"
     print(f"== cutover: {args.databases} databases, {storage}", flush=True)
-    options, stop = ("--all-databases", "--parallel", str(args.parallel)), threading.Event()
+    options, stop = ["--all-databases", *([f"--parallel={args.parallel}"] if args.parallel else [])], threading.Event()
     with start(site, args) as (both, fleet), ThreadPoolExecutor(WRITERS) as pool:
         with both.migrate(*options, "--follow"):
             both.next_pass()

@@ -42,6 +42,10 @@ class Pair:
                 self.source.note_memory(tool.pid)
                 tool.kill()
 
+    def begin(self, phase: str) -> None:
+        self.source.begin(f"source, {phase}")
+        self.target.begin(f"target, {phase}")
+
     def file(self, name: str) -> dict[str, Any]:
         path = self.source.root / name
         return dict(json.loads(path.read_text())) if path.exists() else {}

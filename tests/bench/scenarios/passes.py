@@ -14,14 +14,17 @@ MAX_RATIO = 3
 
 def measure(site: Site, tablets: int, rounds: int) -> float:
     with pair.start(site) as both:
+        both.begin("setup")
         both.source.sql("CREATE DATABASE shop")
         table, times = Table(both.source, "facts", tablets // BUCKETS, BUCKETS), list[float]()
         for partition in range(tablets // BUCKETS):
             table.load(ROWS_PER_TABLET * BUCKETS, partition=partition)
+        both.begin("first pass and drills")
         with both.migrate("--database", "shop", "--follow", "--interval", "3s"):
             both.next_pass()
             pair.settle(both.source)
             pair.settle(both.target)
+            both.begin("later passes")
             both.next_pass()
             while len(times) < rounds:
                 table.load(ROWS_PER_TABLET * BUCKETS)

@@ -15,6 +15,8 @@ SMALL_LOAD_ROWS = 100
 # Lets a phase's trailing work end before the next one.
 PAUSE_S = 3
 LOADING, IDLE, SMALL_LOAD, BACKUP = "creating and loading", "an idle second", "one small load", "a full BACKUP"
+# The larger cluster takes so long to load that its first files may have left the kernel's caches.
+CACHED_BACKUP = "a second full BACKUP"
 MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH = 1.2, 1.5
 
 
@@ -47,6 +49,8 @@ def measure(cluster: Cluster, count: int, args: argparse.Namespace) -> dict[str,
             tables[0].load(SMALL_LOAD_ROWS, partition=number % args.partitions)
     with phase(BACKUP):
         cluster.full_backup("whole", "safe")
+    with phase(CACHED_BACKUP):
+        cluster.full_backup("again", "safe")
     cpu.announce(cluster, f"{size}, restoring and checking the first and the last table")
     for table in {tables[0], tables[-1]}:
         table.check_backup("whole", "safe")

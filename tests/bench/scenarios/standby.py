@@ -26,12 +26,15 @@ def sizes(folder: Path) -> dict[Path, int]:
 def run(site: Site, args: argparse.Namespace) -> None:
     print(f"== standby: {args.mib} MiB in {PARTITIONS} partitions", flush=True)
     with pair.start(site) as both:
+        both.begin("setup")
         both.source.sql("CREATE DATABASE shop")
         table, storage = fill(both.source, args.mib, PARTITIONS), both.source.repository.parent
+        both.begin("first pass and drills")
         with both.migrate("--database", "shop", "--follow", "--interval", "3s"):
             both.next_pass()
             pair.settle(both.source)
             pair.settle(both.target)
+            both.begin("later passes")
             both.next_pass()
             before, added = sizes(storage), dict[Path, int]()
             for _ in range(args.rounds):

@@ -176,7 +176,10 @@ def run(site: Site, args: argparse.Namespace) -> None:
     way = "without a broker" if args.direct else "through a broker"
     print(f"== users: full backups of {args.mib:,} MiB {way}, median of {args.rounds} rounds", flush=True)
     site.timeout_s = args.timeout
-    with site.repository() as safe, site.cluster(safe, args.backends, not args.direct, attach=False, health_check=True) as cluster:
+    with (
+        site.repository(args.storage) as safe,
+        site.cluster(safe, args.backends, not args.direct, attach=False, health_check=True) as cluster,
+    ):
         cpu.announce(cluster, "loading, and the schedule's first backup")
         cluster.begin("setup")
         with contextlib.closing(Measurement(cluster, args)) as measurement:

@@ -51,15 +51,26 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     for round in 1..=stage.args.rounds {
         let label = format!("big_{round}");
         stage.wait_until_idle().await;
-        ours.up.push(stage.backup(&label, Table::LineItem.name(), &tree).await?);
-        for (peer, tool) in stage.peers.iter().zip(&mut tools) {
-            let folder = format!("{}-{round}", peer.name);
-            tool.rounds.up.push(stage.peer_up(peer, &tree, &folder, &tool.streams).await?);
-        }
-        ours.down.push(stage.restore(&label, Table::LineItem.name(), "big_back", &tree).await?);
-        for (peer, tool) in stage.peers.iter().zip(&mut tools) {
-            let folder = format!("{}-{round}", peer.name);
-            tool.rounds.down.push(stage.peer_down(peer, &tree, &folder, &tool.streams).await?);
+        // Each round has another order, so that nobody always follows the others' writes. `None` is Coffer.
+        let mut order = Vec::from_iter((0..tools.len()).map(Some).chain([None]));
+        order.rotate_right(round as usize % (tools.len() + 1));
+        for way in [Direction::Up, Direction::Down] {
+            for turn in &order {
+                match (*turn, way) {
+                    (None, Direction::Up) => ours.up.push(stage.backup(&label, Table::LineItem.name(), &tree).await?),
+                    (None, Direction::Down) => {
+                        ours.down.push(stage.restore(&label, Table::LineItem.name(), "big_back", &tree).await?)
+                    }
+                    (Some(at), _) => {
+                        let (peer, Tool { name, streams, rounds }) = (&stage.peers[at], &mut tools[at]);
+                        let folder = format!("{name}-{round}");
+                        match way {
+                            Direction::Up => rounds.up.push(stage.peer_up(peer, &tree, &folder, streams).await?),
+                            Direction::Down => rounds.down.push(stage.peer_down(peer, &tree, &folder, streams).await?),
+                        }
+                    }
+                }
+            }
         }
         // Compare only one column: the restore verified every file hash, and all columns take minutes in a debug build.
         stage.compare(Table::LineItem.name(), "big_back", &["l_orderkey"]).await?;
