@@ -17,10 +17,9 @@ mod upload;
 use crate::lock::Retention;
 use crate::s3::{MAX_CONCURRENT_DELETES, RETRY_DEADLINE, S3Store, Scale};
 use crate::{
-    Budget, ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, entry,
-    path,
+    Budget, ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, batch,
+    body, entry, gateway, path,
 };
-use crate::{batch, body, gateway};
 use async_trait::async_trait;
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, Result};
@@ -195,6 +194,23 @@ fn is_compressed(found: &GetResult) -> bool {
     found.attributes.get(&Attribute::ContentEncoding).is_some_and(|encoding| gateway::is_compression(encoding))
 }
 
+/// The listings that a scan needs, each with the starts that it serves. No two overlap: `run1` and `run23` share that of `run`.
+fn by_blob_prefix(starts: &[String]) -> Result<Vec<(String, Vec<String>)>> {
+    let (mut wanted, mut listings) = (Vec::new(), Vec::<(String, Vec<String>)>::new());
+    for start in starts {
+        let (folder, name) = batch::split(start)?;
+        wanted.extend(escape::prefixes(folder, without_last_character(name)).into_iter().map(|blobs| (blobs, start)));
+    }
+    wanted.sort();
+    for (blobs, start) in wanted {
+        match listings.last_mut().filter(|(shorter, _)| blobs.starts_with(shorter)) {
+            Some((_, served)) => served.push(start.clone()),
+            None => listings.push((blobs, vec![start.clone()])),
+        }
+    }
+    Ok(listings)
+}
+
 /// The prefix that lists a blob of this name. `object_store` leaves out a blob whose name is the whole prefix.
 fn without_last_character(name: &str) -> &str {
     name.char_indices().next_back().map_or(name, |(last, _)| &name[..last])
@@ -266,15 +282,11 @@ impl Store for AzureStore {
 
     async fn scan(&self, starts: &[String]) -> Result<EntryStream> {
         batch::check_count(starts)?;
-        let mut listings = Vec::new();
-        for start in starts {
-            let (folder, name) = batch::split(start)?;
-            for blobs in escape::prefixes(folder, without_last_character(name)) {
-                let (listing, start) = (self.listing(format!("{}{blobs}", self.settings.prefix), true), start.clone());
-                listings.push(listing.try_filter(move |entry| ready(entry.path().starts_with(&start))).boxed());
-            }
-        }
-        Ok(batch::merged(listings))
+        let list = |(blobs, starts): (String, Vec<String>)| {
+            let listing = self.listing(format!("{}{blobs}", self.settings.prefix), true);
+            listing.try_filter(move |entry| ready(starts.iter().any(|start| entry.path().starts_with(start)))).boxed()
+        };
+        Ok(batch::merged(by_blob_prefix(starts)?.into_iter().map(list).collect()))
     }
 
     fn has_folders(&self) -> bool {

@@ -18,7 +18,7 @@ const MIN_SCATTERED_LABELS: usize = 8;
 const MAX_ENTRIES_PER_LABEL: usize = 250;
 /// The pages of a listing come one after the other, so more labels than this are divided among concurrent listings.
 const MAX_LABELS_PER_LISTING: usize = 10_000;
-/// Each further listing costs at most one more request.
+/// On S3, each further listing costs at most one more request.
 const MAX_LISTINGS: usize = 32;
 
 /// The entries of one label's folder, without those that an OS or tool left behind.

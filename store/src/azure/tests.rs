@@ -173,3 +173,11 @@ async fn locks_and_oversized_objects_are_refused() {
     let put = store.put("a", from_bytes("x"), PutOptions { create_new: false, length_hint: Some(1 << 40) }).await;
     assert_eq!([lock.unwrap_err().kind(), put.unwrap_err().kind()], [ErrorKind::NotSupported; 2]);
 }
+
+#[test]
+fn a_scan_lists_no_blob_twice() {
+    let starts = ["r/run1", "r/run23"].map(str::to_owned);
+    let listings = super::by_blob_prefix(&starts).unwrap();
+    assert!(listings.iter().any(|(blobs, _)| blobs == "r/run"), "{listings:?}");
+    assert!(listings.iter().all(|(_, served)| *served == starts), "{listings:?}");
+}
