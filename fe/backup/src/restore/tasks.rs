@@ -132,10 +132,12 @@ pub(crate) async fn purge(context: &Context, job: JobId, backend: BackendId) -> 
 
 pub(crate) async fn activate(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
     let job = runner.id;
-    for (part, tablets) in task.tablets.chunks(TABLETS_PER_ACTIVATION).enumerate() {
+    for tablets in task.tablets.chunks(TABLETS_PER_ACTIVATION) {
         let tablet_ids = tablets.iter().map(|(tablet, _)| tablet.0).collect();
         let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
-        let done = match runner.send(task.key, backend, format!("activate/{job}/{backend}-{part}"), work).await? {
+        // An earlier attempt may have had other tablets, so its result must not answer for these.
+        let id = format!("activate/{job}/{backend}-{}", runner.context.backends.unique());
+        let done = match runner.send(task.key, backend, id, work).await? {
             Some(Output::Tablets(done)) => done,
             None => continue,
             other => return Err(unexpected(backend, "ActivateTablets", other.as_ref())),
