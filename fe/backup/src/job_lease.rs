@@ -1,6 +1,6 @@
 //! Writes and releases the repository lease of a backup or restore.
 //!
-//! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses
+//! Only an incremental backup requires its lease. A restore must also work from storage that is full or refuses
 //! writes, and a full backup's uncommitted uploads are not pruned for a week even without a lease.
 
 use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
@@ -40,6 +40,11 @@ impl JobLease {
         let content =
             meta.view(|state| lease::content(state, state.job(id).ok_or_else(|| gone(id))?, &held.bases, duration_ms))?;
         job.open_for_lease(repository).await?.put_lease(&name, &content).await
+    }
+
+    /// Waits until a write that is in progress has succeeded or failed.
+    pub(crate) async fn wait_for_write(&self) {
+        drop(self.0.lock().await);
     }
 
     /// Releases the lease, which an earlier leader may have taken.

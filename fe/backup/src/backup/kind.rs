@@ -47,7 +47,11 @@ impl JobKind for BackingUp {
             (Key::Snapshot(backend), _) => backend_tasks::snapshot(job, backend, &task).await,
             (Key::Upload(part), Some(backend)) => backend_tasks::upload(job, &self.bases, backend, part, &task).await,
             (Key::Unlink(_), _) => backend_tasks::unlink(job, &task).await,
-            (Key::Meta, _) => with_timeout(repository_tasks::write_meta(job)).await.map(Fact::Meta),
+            (Key::Meta, _) => {
+                // VERIFY and COPY take a `__meta_` object without a lease for a snapshot that has lost its info.
+                self.bases.lease.wait_for_write().await;
+                with_timeout(repository_tasks::write_meta(job)).await.map(Fact::Meta)
+            }
             (Key::Info, _) => repository_tasks::commit(job, &self.bases).await.map(|()| Fact::Done),
             (Key::Release(backend), _) => {
                 job.await_tasks(backend, &["snapshot", "upload", "unlink"]).await;
