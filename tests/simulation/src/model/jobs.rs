@@ -103,6 +103,9 @@ impl Model {
                 (self.has_lost_objects_since(repository, began_ms), "its archive expired")
             }
             ("NOT_FOUND", _) => (is_removed, "its snapshot was removed"),
+            ("CONFLICT", Kind::Verification) if says("was dropped while its restore began") => {
+                (is_removed, "its snapshot was removed")
+            }
             ("INVALID", Kind::Verification) if says("no rows to restore") => {
                 let may_be_empty =
                     |one: &&Snapshot| self.contents_of(&one.label).is_none_or(|all| !all.iter().all(has_rows));

@@ -229,7 +229,12 @@ impl<'a> Operator<'a> {
 
     /// The message of an error that needs a reason. One that a storm explains is passed on, and only ends the step.
     fn refusal(&self, failed: Failed, sent_ms: u64) -> Result<String, Failed> {
-        if failed.is_outage() && self.world.disturbed_since(sent_ms) { Err(failed) } else { Ok(failed.message) }
+        let has_timed_out = failed.message.contains("query_timeout") && self.model().time_has_jumped();
+        if (failed.is_outage() || has_timed_out) && self.world.disturbed_since(sent_ms) {
+            Err(failed)
+        } else {
+            Ok(failed.message)
+        }
     }
 
     /// Repeats a statement until it succeeds. It must be harmless to repeat.
