@@ -12,7 +12,7 @@
 //! - memory use is bounded, regardless of object size and listing length.
 //!
 //! Only [`open`] chooses the backend for a location. The modules, bottom to top:
-//! `path`, `entry`, `batch`, `body`, `buffers`, `digest`, `gateway`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate`,
+//! `path`, `entry`, `batch`, `blocks`, `body`, `buffers`, `digest`, `gateway`, `lock`, `keyed`, `budget`, `stall_timer`, `threads`, `rate`,
 //! `requests` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `azure` | `retrying`, `limited`, `metered`, `faulty`,
 //! `simulated` | `open` | `suite`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -31,6 +31,7 @@ use std::pin::Pin;
 
 pub mod azure;
 mod batch;
+pub mod blocks;
 pub mod body;
 pub mod budget;
 pub mod buffers;

@@ -16,17 +16,18 @@ mod temp_owner;
 mod walk;
 mod write;
 
-use crate::batch;
+use crate::blocks::ALIGNMENT;
 use crate::buffers::CHUNKS;
 use crate::threads::{DropOnThread, Threads};
 use crate::{
-    ByteStream, ChildStream, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, body, entry, path,
+    ByteStream, ChildStream, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, batch, body, entry,
+    path,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
-use direct::{Block, MIN_DIRECT_BYTES};
+use direct::{BLOCKS, MIN_DIRECT_BYTES};
 use dirs::Dirs;
 use futures::stream::Fuse;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -223,7 +224,7 @@ impl Store for LocalStore {
             Ok((Arc::new(keeper.drop_on_thread(opened)), range, is_direct))
         };
         let (opened, range, is_direct) = self.threads.run(open).await?;
-        let first = if is_direct { range.start - range.start % direct::ALIGNMENT as u64 } else { range.start };
+        let first = if is_direct { range.start - range.start % ALIGNMENT as u64 } else { range.start };
         let starts = (first..range.end).step_by(READ_BYTES as usize);
         let threads = self.threads.clone();
         let chunks = stream::iter(starts).map(move |start| {
@@ -231,12 +232,12 @@ impl Store for LocalStore {
             let length = (range.end - start).min(READ_BYTES) as usize;
             // Allocated here: the heap of each blocking thread would keep the chunks that other threads free.
             let (block, mut chunk) =
-                if is_direct { (Some(Block::new()), CHUNKS.take(0)) } else { (None, CHUNKS.take(length)) };
+                if is_direct { (Some(BLOCKS.take()), CHUNKS.take(0)) } else { (None, CHUNKS.take(length)) };
             let unwanted = range.start.saturating_sub(start) as usize;
             let read = move || {
                 let (file, doing) = (opened.get()?, || format!("read {shown} at {start}"));
                 match block {
-                    Some(block) => Ok(block.read(file, start, length).context(doing)?.slice(unwanted..)),
+                    Some(block) => Ok(direct::read(block, file, start, length).context(doing)?.slice(unwanted..)),
                     None => {
                         fsx::read_at_into(file, start, length, &mut chunk).context(doing).map(|_| Bytes::from(chunk))
                     }

@@ -3,11 +3,11 @@
 //! Large blobs are collected in aligned blocks, which BLAKE3 hashes fastest, and written with direct I/O. That saves
 //! allocating, writing back and evicting page cache, and keeps a restore from displacing the data of queries.
 
-use crate::transfer::limits::{BLOCK_BYTES, IDLE_BLOCKS, MIN_DIRECT_BYTES};
+use crate::transfer::limits::{BLOCK_BYTES, FETCHES, MIN_DIRECT_BYTES};
 use blake3::hazmat::HasherExt;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Result, fsx};
-use coffer_store::buffers::{Buffer, Pool};
+use coffer_store::blocks::{ALIGNMENT, Block, BlockPool};
 use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use std::fs::File;
 use std::io;
@@ -15,12 +15,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-/// The alignment of addresses, offsets and lengths in direct I/O.
-const ALIGNMENT: usize = 4 << 10;
 /// This much of a file's end goes through the page cache, because the restore reads each Parquet footer.
 const CACHED_TAIL_BYTES: usize = 16 << 10;
 
-static BLOCKS: Pool = Pool::new(BLOCK_BYTES + ALIGNMENT, IDLE_BLOCKS);
+static BLOCKS: BlockPool = BlockPool::new(BLOCK_BYTES, FETCHES);
 
 /// A file that is being restored.
 pub(super) struct Destination {
@@ -81,8 +79,8 @@ pub(super) struct BlobWriter {
     hasher: blake3::Hasher,
     /// The file offset of the next write.
     offset: u64,
-    /// The block being filled, and the length of the padding that aligns it. Small blobs have none.
-    block: Option<(Buffer, usize)>,
+    /// The block being filled. Small blobs have none.
+    block: Option<Block>,
 }
 
 impl BlobWriter {
@@ -90,32 +88,21 @@ impl BlobWriter {
     pub(super) fn new(files: Vec<Destination>, range: Range<u64>) -> BlobWriter {
         let mut hasher = blake3::Hasher::new();
         hasher.set_input_offset(range.start);
-        let block = (range.end - range.start >= MIN_DIRECT_BYTES as u64).then(|| {
-            let mut block = BLOCKS.take(BLOCK_BYTES + ALIGNMENT);
-            let padding = block.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-            block.resize(padding, 0);
-            (block, padding)
-        });
+        let block = (range.end - range.start >= MIN_DIRECT_BYTES as u64).then(|| BLOCKS.take());
         BlobWriter { files, hasher, offset: range.start, block }
     }
 
-    pub(super) fn push(&mut self, mut bytes: &[u8]) -> Result<()> {
-        let Some((mut block, padding)) = self.block.take() else { return self.write(bytes) };
-        while let Some((now, later)) = bytes.split_at_checked(padding + BLOCK_BYTES - block.len()) {
-            block.extend_from_slice(now);
-            self.write(&block[padding..])?;
-            block.truncate(padding);
-            bytes = later;
-        }
-        block.extend_from_slice(bytes);
-        self.block = Some((block, padding));
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<()> {
+        let Some(mut block) = self.block.take() else { return self.write(bytes) };
+        block.feed(bytes, |full| self.write(full))?;
+        self.block = Some(block);
         Ok(())
     }
 
     /// Writes the remaining bytes, and returns the hash state of the range.
     pub(super) fn finish(mut self) -> Result<blake3::Hasher> {
-        if let Some((block, padding)) = self.block.take() {
-            self.write(&block[padding..])?;
+        if let Some(block) = self.block.take() {
+            self.write(block.as_ref())?;
         }
         Ok(self.hasher)
     }

@@ -61,8 +61,6 @@ const SECONDS_PER_BATCH: u64 = 5;
 pub(super) const FETCH_QUEUE: usize = 2;
 /// Bytes of a downloaded file that are hashed and written at a time.
 pub(super) const BLOCK_BYTES: usize = 1 << 20;
-/// Maximum unused blocks that the process keeps.
-pub(super) const IDLE_BLOCKS: usize = 8;
 /// Smaller writes go to the page cache and are left to the final sync, which orders them better.
 pub(super) const MIN_DIRECT_BYTES: usize = 256 << 10;
 /// Minimum downloaded bytes between two early flushes of the disks.
