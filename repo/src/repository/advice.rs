@@ -12,4 +12,9 @@ pub trait PruneAdvice: std::fmt::Debug + Send + Sync {
     /// Whether the snapshot stays only because it is attached, or is the last verified one. It then keeps
     /// later changes only as long as a held one does.
     fn is_lingering(&self, snapshot: &SnapshotId) -> bool;
+
+    /// Whether another cluster wrote the segment, so that this one cannot tell whether it is still being written.
+    fn is_foreign(&self, _head: &CompactHead) -> bool {
+        false
+    }
 }

@@ -1,11 +1,12 @@
 //! The archive after the sample snapshot: its golden files, retried writes, damage and expiry.
 
 use crate::sample;
-use coffer_repo::archive::{Change, Ending, Link, Located, Record, SegmentHead};
+use coffer_repo::archive::{Change, CompactHead, Ending, Link, Located, Record, SegmentHead};
 use coffer_repo::body::{entries, packed_bytes};
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
 use coffer_repo::{
-    Checksum, FileRecord, PackBody, PackFile, PackId, Remover, Repository, RowsetRecord, SnapshotId, TabletRecord,
+    Checksum, FileRecord, PackBody, PackFile, PackId, PruneAdvice, Remover, Repository, RowsetRecord, SnapshotId,
+    TabletRecord,
 };
 use coffer_stdx::ErrorKind;
 use coffer_store::LocalAccess;
@@ -13,6 +14,7 @@ use coffer_store::local::LocalStore;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 pub(crate) const START: u64 = 1_649_433_149_123;
 const ROWS: &[u8] = b"rows of a later commit";
@@ -211,6 +213,37 @@ async fn the_writer_tells_a_lost_last_record_from_an_idle_source() {
     fs::remove_file(&records(dir.path())[2]).unwrap();
     let repository = repository.with_open_segments(vec![(head(sample::PREFIX, sample::id(), START), last)]);
     assert!(matches!(locate(&repository, 90).await.ending, Ending::Damage(_)));
+}
+
+#[derive(Debug)]
+struct OtherCluster;
+
+impl PruneAdvice for OtherCluster {
+    fn promised_ms(&self, _: &CompactHead) -> Option<u64> {
+        None
+    }
+
+    fn is_lingering(&self, _: &SnapshotId) -> bool {
+        false
+    }
+
+    fn is_foreign(&self, _: &CompactHead) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn another_cluster_keeps_the_newest_segment_for_a_week_after_its_last_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let repository = write(dir.path()).await.0.with_prune_advice(Arc::new(OtherCluster));
+    repository.remove_snapshot(&sample::id(), START, &|| Ok(())).await.unwrap();
+    for (ages_in_days, left) in [([0, 0, 0], 3), ([8, 8, 6], 3), ([8, 8, 8], 0)] {
+        for (path, days) in records(dir.path()).iter().zip(ages_in_days) {
+            fs::File::open(path).unwrap().set_modified(SystemTime::now() - Duration::from_secs(days * 86_400)).unwrap();
+        }
+        repository.prune(&Remover::default(), false).await.unwrap();
+        assert_eq!(records(dir.path()).len(), left, "{ages_in_days:?}");
+    }
 }
 
 #[tokio::test]

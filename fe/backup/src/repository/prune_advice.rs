@@ -17,6 +17,7 @@ pub(crate) fn promise_ms(schedule: &Schedule) -> Option<u64> {
 
 #[derive(Debug)]
 pub(crate) struct Advice {
+    cluster_id: String,
     /// The promised periods, by schedule id.
     promises: BTreeMap<String, u64>,
     lingering: BTreeSet<SnapshotId>,
@@ -26,7 +27,12 @@ pub(crate) struct Advice {
 impl Advice {
     pub(crate) fn new(state: &State, repository: Arc<RepositoryState>, lingering: BTreeSet<SnapshotId>) -> Arc<Advice> {
         let promise = |one: &Schedule| Some((one.id.clone(), Dating::by_log(state).with_jumps(promise_ms(one)?)));
-        Arc::new(Advice { promises: state.schedules.values().filter_map(promise).collect(), lingering, repository })
+        Arc::new(Advice {
+            cluster_id: state.cluster_id.clone(),
+            promises: state.schedules.values().filter_map(promise).collect(),
+            lingering,
+            repository,
+        })
     }
 }
 
@@ -39,5 +45,9 @@ impl PruneAdvice for Advice {
 
     fn is_lingering(&self, snapshot: &SnapshotId) -> bool {
         self.lingering.contains(snapshot)
+    }
+
+    fn is_foreign(&self, head: &CompactHead) -> bool {
+        head.cluster_id != self.cluster_id
     }
 }

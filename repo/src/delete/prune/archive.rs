@@ -26,6 +26,9 @@ const SHORT_RECORDS: u64 = 1_000;
 const CHECKED_AT_ONCE: usize = 8;
 /// A copy writes a cut marker before the segment, so a younger one stays without its segment.
 const CUT_MARKER_GRACE_MS: u64 = 7 * 86_400_000;
+/// Another cluster's newest segment stays this long after its last record, even if no snapshot leads to it. That cluster
+/// would go on writing it, and the deleted records would count as damage.
+const FOREIGN_GRACE_MS: u64 = 7 * 86_400_000;
 /// Added to the period that another cluster's schedule promises. That cluster may be expiring snapshots by an earlier run, or
 /// may doubt a jump of its clock by up to this much.
 const FOREIGN_MARGIN_MS: u64 = 8 * 86_400_000;
@@ -172,10 +175,27 @@ impl Repository {
         }
     }
 
-    /// Counts the objects of expired segments, and returns the segments that are not locked. `clock` caches the store's time.
+    /// The segments that another cluster may still be writing.
+    pub(super) fn foreign_ends(&self, segments: &Segments) -> BTreeSet<PackPrefix> {
+        let is_foreign = |one: &Segment| self.prune_advice.as_ref().is_some_and(|advice| advice.is_foreign(&one.head));
+        let newest = segments.by_schedule().filter_map(|mut series| series.pop());
+        newest.filter(|one| !one.is_closed && is_foreign(one)).map(|one| one.head.id).collect()
+    }
+
+    /// Whether the segment has a record within [`FOREIGN_GRACE_MS`], and no prune has begun to delete it.
+    fn has_recent_record(&self, id: PackPrefix, entries: &[Entry], now_ms: u64) -> bool {
+        let is_recent = |entry: &Entry| matches!(entry, Entry::Object(object) if now_ms.saturating_sub(object.modified_ms) < FOREIGN_GRACE_MS);
+        let marker = self.layout.segment_expiry(id);
+        entries.iter().all(|entry| entry.path() != marker)
+            && entries.iter().any(|entry| is_recent(entry) && self.layout.parse_record(id, entry.path()).is_some())
+    }
+
+    /// Counts the objects of expired segments, and returns the segments that are neither locked nor possibly being written.
+    /// `clock` caches the store's time.
     pub(super) async fn tally_segments(
         &self,
         ids: &[PackPrefix],
+        foreign_ends: &BTreeSet<PackPrefix>,
         clock: &mut Option<u64>,
         tally: &mut Tally,
     ) -> Result<Vec<ListedSegment>> {
@@ -188,20 +208,23 @@ impl Repository {
             vec![self.layout.record(*id, last.unwrap_or(0))]
         };
         let locks = self.locks_on(listed.iter().map(last_record).collect(), clock).await?;
-        let mut unlocked = Vec::new();
+        let mut deletable = Vec::new();
         for ((id, entries), lock) in listed.into_iter().zip(locks) {
+            let may_be_open =
+                foreign_ends.contains(&id) && self.has_recent_record(id, &entries, self.store_time(clock).await?);
+            let kept_for = lock.map(Reason::Locked).or(may_be_open.then_some(Reason::MayBeOpen));
             let mut objects = Vec::new();
             for entry in entries {
                 let Entry::Object(object) = entry else { continue };
                 if !is_litter(self.layout.below_root(&object.path)) {
-                    let reason = lock.clone().map_or(Reason::Unreferenced, Reason::Locked);
+                    let reason = kept_for.clone().unwrap_or(Reason::Unreferenced);
                     tally.add(self.layout.segment(id), reason, object.bytes);
                 }
                 objects.push(object.path);
             }
-            unlocked.extend(lock.is_none().then_some(ListedSegment { id, objects }));
+            deletable.extend(kept_for.is_none().then_some(ListedSegment { id, objects }));
         }
-        Ok(unlocked)
+        Ok(deletable)
     }
 
     pub(super) async fn delete_segments(&self, segments: Vec<ListedSegment>, has_renames: bool) -> Result<()> {

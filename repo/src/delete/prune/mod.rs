@@ -39,6 +39,8 @@ struct PrunePlan<'a> {
     garbage: Garbage,
     /// The expired segments of the archive, in the groups that are deleted together.
     segments: Vec<Vec<PackPrefix>>,
+    /// See [`Repository::foreign_ends`].
+    foreign_ends: BTreeSet<PackPrefix>,
     /// The other segments.
     archive: Segments,
     kept: Tally,
@@ -82,9 +84,12 @@ impl PrunePlan<'_> {
 
     async fn prune_segments(&mut self, dry_run: bool) -> Result<()> {
         for some in &self.segments {
-            let unlocked = self.repository.tally_segments(some, &mut self.collector.clock, &mut self.kept).await?;
+            let deletable = self
+                .repository
+                .tally_segments(some, &self.foreign_ends, &mut self.collector.clock, &mut self.kept)
+                .await?;
             if !dry_run {
-                self.repository.delete_segments(unlocked, self.archive.has_renames).await?;
+                self.repository.delete_segments(deletable, self.archive.has_renames).await?;
             }
         }
         Ok(())
@@ -151,6 +156,7 @@ impl Repository {
         let losses = self.lost_holds(&holds, |id| complete.contains(id)).await?;
         let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
         let (going, segments) = (BTreeSet::from_iter(&expired.segments), archive::batches(&archive, &expired.segments));
+        let foreign_ends = self.foreign_ends(&archive);
         archive.readable.retain(|one| !going.contains(&one.head.id));
         archive.markers.retain(|id| !going.contains(id));
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
@@ -175,6 +181,7 @@ impl Repository {
             orphans,
             garbage,
             segments,
+            foreign_ends,
             archive,
             kept,
             losses: losses

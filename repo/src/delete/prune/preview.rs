@@ -43,12 +43,14 @@ impl Repository {
             scan.strays.extend(repository.stray_holds(&scan.top).await?);
             scan.snapshots.retain(|id, _| !expiring.contains(id));
             let expired = repository.expired_segments(&segments, &scan, &Packs::new()).await?.segments;
-            let mut deleted = BTreeSet::new();
+            let (mut deleted, foreign_ends) = (BTreeSet::new(), repository.foreign_ends(&segments));
             for batch in &batches(&segments, &expired) {
-                let unlocked = repository.tally_segments(batch, &mut collector.clock, &mut Tally::default()).await?;
-                deleted.extend(unlocked.iter().map(|segment| segment.id));
+                let deletable = repository
+                    .tally_segments(batch, &foreign_ends, &mut collector.clock, &mut Tally::default())
+                    .await?;
+                deleted.extend(deletable.iter().map(|segment| segment.id));
             }
-            Ok(SegmentExpiry { locked: &BTreeSet::from_iter(expired) - &deleted, deleted })
+            Ok(SegmentExpiry { locked: &BTreeSet::from_iter(expired) - &(&deleted | &foreign_ends), deleted })
         })
     }
 }

@@ -27,12 +27,14 @@ pub struct PruneItem {
     pub reason: String,
 }
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
     /// No snapshot or running job needs the object. Every other variant is a reason to keep it.
     Unreferenced,
     /// The object's job took no lease and may still be running.
     Recent,
+    /// The object is in the newest segment of another cluster's archive.
+    MayBeOpen,
     Leased {
         holder: String,
     },
@@ -49,6 +51,7 @@ impl fmt::Display for Reason {
             Reason::Recent => {
                 f.write_str("no readable snapshot or lease accounts for it, and it is less than 7 days old")
             }
+            Reason::MayBeOpen => f.write_str("another cluster archived changes here within 7 days, and may add more"),
             Reason::Leased { holder } => write!(f, "leased by {holder}"),
             Reason::Held => f.write_str("the snapshot is on hold"),
             Reason::LostInfo => f.write_str("the snapshot has lost its info"),
