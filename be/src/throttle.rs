@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The rate that all backups and drills of a backend keep together. The number of cores stands for the size of the host.
-const BYTES_PER_SECOND_AND_CORE: f64 = (40 << 20) as f64;
+const BYTES_PER_SECOND_AND_CORE: f64 = (50 << 20) as f64;
 /// How long the limit outlasts a sync. This covers the commit between a load's two syncs.
 const HOLD: Duration = Duration::from_millis(50);
 
