@@ -47,7 +47,7 @@ pub(crate) async fn run(args: &BrokerLoadArgs) -> Result<()> {
         repos: Vec::new(),
         timeout: common::UP_TIMEOUT_S,
     };
-    let (home, state) = cluster::create(&up, true).await?;
+    let (home, state) = cluster::create(&up, false).await?;
     let measured = interrupt::run_until_signal(measure(args, &home, &state)).await;
     measured.and(cluster::destroy(&home, &state).await)
 }
@@ -84,7 +84,6 @@ async fn measure(args: &BrokerLoadArgs, home: &Home, state: &State) -> Result<()
         report::time_ratio(faster, broker),
         Target::AtLeast(1.0),
     );
-    report::changed_settings(&[common::NO_COMPACTION]);
     peaks.print();
     Ok(())
 }
