@@ -114,7 +114,7 @@ fn scrape_sample(context: &Context, state: &Catalog) -> ScrapeSample {
     let tables = || state.databases.values().flat_map(|database| database.tables.values());
     let partitions = tables().flat_map(|table| table.partitions.values());
     let tablets = partitions.map(|partition| partition.tablets.len()).sum();
-    let open = state.transactions.values().filter(|transaction| !transaction.state.is_over()).count();
+    let open = state.running_transactions().count();
     let backends = state.backends.keys().filter(|id| context.backends.alive(**id)).count();
     let brokers = state.brokers.iter().flat_map(|(name, group)| {
         group

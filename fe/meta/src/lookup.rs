@@ -15,6 +15,7 @@ use crate::jobs::JobRef;
 use crate::state::State;
 use coffer_proto::ids::{DbId, TableId, TabletId};
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 pub use crate::jobs::{JobKind, RunningJob};
 
@@ -25,6 +26,10 @@ pub struct TabletPlace<'a> {
     pub partition: &'a Partition,
     pub tablet: &'a Tablet,
     pub bucket: usize,
+}
+
+fn label_hash(db: DbId, label: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((db, label))
 }
 
 impl State {
@@ -82,7 +87,7 @@ impl State {
 
     /// The tables that CREATE TABLE AS SELECT has yet to make visible. They are neither listed nor backed up.
     pub fn unfinished_tables(&self) -> impl Iterator<Item = TableId> {
-        self.transactions.values().filter(|load| load.creates_table && !load.state.is_over()).map(|load| load.table)
+        self.running_transactions().filter(|load| load.creates_table).map(|load| load.table)
     }
 
     /// A copy of `database` without the tables that CREATE TABLE AS SELECT is still filling.
@@ -96,7 +101,7 @@ impl State {
     pub fn check_created(&self, table: &Table) -> Result<()> {
         let is_new = table.partitions.values().all(|partition| partition.visible_version == FIRST_VERSION);
         let fills = |load: &Transaction| load.creates_table && load.table == table.id && load.state.is_open();
-        if is_new && self.transactions.values().any(fills) {
+        if is_new && self.running_transactions().any(fills) {
             let name = &table.name;
             return Err(Error::conflict(format!(
                 "CREATE TABLE AS SELECT is still filling '{name}'; retry when it has ended"
@@ -192,11 +197,25 @@ impl State {
 
     /// The transaction that holds a label in a database. Aborted transactions release their labels.
     pub fn transaction_by_label(&self, db: DbId, label: &str) -> Option<&Transaction> {
-        self.transactions.values().rev().find(|transaction| {
-            transaction.db == db
-                && transaction.label == label
-                && !matches!(transaction.state, TransactionState::Aborted { .. })
-        })
+        let holds = |load: &&Transaction| {
+            load.db == db && load.label == label && !matches!(load.state, TransactionState::Aborted { .. })
+        };
+        self.transactions.candidates(label_hash(db, label)).filter(holds).max_by_key(|load| load.id)
+    }
+
+    /// The transactions that are neither visible nor aborted, by id. The ended ones, which stay for days, add no cost.
+    pub fn running_transactions(&self) -> impl Iterator<Item = &Transaction> {
+        self.transactions.maybe_active().filter(|load| !load.state.is_over())
+    }
+
+    /// A copy for a reader that needs no ended transactions. While a full copy exists, the next load copies their map.
+    pub fn without_ended_transactions(&self) -> State {
+        let running = self.running_transactions().map(|load| &load.id);
+        State { transactions: self.transactions.subset(running), ..self.clone() }
+    }
+
+    pub(crate) fn reindex_transactions(&mut self) {
+        self.transactions.reindex(|load| load.state.is_over().then(|| label_hash(load.db, &load.label)));
     }
 
     pub fn tablet(&self, id: TabletId) -> Option<TabletPlace<'_>> {

@@ -121,7 +121,7 @@ impl Engine {
             zone: caller.variables.get("time_zone").map_or("UTC", String::as_str).to_owned(),
         };
         Arc::new(Snapshot {
-            state: self.meta.view(State::clone),
+            state: self.meta.view(State::without_ended_transactions),
             who: caller.who.clone(),
             clock,
             backups: self.backups.clone(),

@@ -241,7 +241,7 @@ impl Loads {
         // Lock before reading the state, so that `retain` below cannot remove a load that begins in between.
         let mut unreported = shared.unreported.lock().unwrap_or_else(PoisonError::into_inner);
         let prepared: BTreeSet<TransactionId> = shared.meta.view(|state| {
-            let prepared = state.transactions.values().filter(|found| found.state == TransactionState::Prepared);
+            let prepared = state.running_transactions().filter(|found| found.state == TransactionState::Prepared);
             prepared.map(|found| found.id).collect()
         });
         unreported.retain(|id| prepared.contains(id));

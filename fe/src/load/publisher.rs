@@ -165,7 +165,7 @@ impl Publisher {
                     tracker.remove(id);
                 }
             }
-            let committed = state.transactions.values().filter(|found| is_committed(&found.state));
+            let committed = state.running_transactions().filter(|found| is_committed(&found.state));
             let new = committed.filter(|found| !tracker.knows(found.id));
             let publications = new.filter_map(|found| Publication::new(state, found));
             let mut publications: Vec<Publication> = publications.collect();
@@ -348,7 +348,7 @@ impl Publisher {
     fn expire(&mut self) {
         let now_ms = now_ms();
         let late: Vec<TransactionId> = self.loads.shared.meta.view(|state| {
-            let open = state.transactions.values().filter(|found| found.state.is_open());
+            let open = state.running_transactions().filter(|found| found.state.is_open());
             open.filter(|found| found.deadline_ms < now_ms).map(|found| found.id).collect()
         });
         for id in late {

@@ -54,12 +54,10 @@ impl Loads {
     pub(crate) async fn hold_table(&self, id: TransactionId) -> Result<Hold> {
         let table = self.table_of(id)?.id;
         let hold = self.shared.replicas.holds().hold(vec![table]);
-        let is_in_the_way = |other: &Transaction| {
-            other.table == table && !other.state.is_over() && (other.id < id || !other.state.is_open())
-        };
+        let is_in_the_way = |other: &Transaction| other.table == table && (other.id < id || !other.state.is_open());
         let mut applied = self.shared.meta.applied();
         let drained = async {
-            while self.shared.meta.view(|state| state.transactions.values().any(is_in_the_way))
+            while self.shared.meta.view(|state| state.running_transactions().any(is_in_the_way))
                 && applied.changed().await.is_ok()
             {}
         };

@@ -87,7 +87,7 @@ struct LoadingTables {
 impl LoadingTables {
     fn of(state: &State) -> LoadingTables {
         let mut busy = LoadingTables { open: BTreeSet::new(), unsettled: BTreeSet::new() };
-        for transaction in state.transactions.values().filter(|transaction| !transaction.state.is_over()) {
+        for transaction in state.running_transactions() {
             busy.unsettled.insert(transaction.table);
             if transaction.state.is_open() {
                 busy.open.insert(transaction.table);

@@ -66,6 +66,7 @@ pub use recovery::begin_epoch;
 pub fn apply(state: &mut State, command: &Command) -> Outcome {
     let outcome = journal::observe(state, command, None, change).unwrap_or_else(Outcome::from);
     set_aside::after_command(state);
+    state.reindex_transactions();
     outcome
 }
 

@@ -39,7 +39,7 @@ pub(super) fn begin(
         )));
     }
     state.check_created(known_table)?;
-    let open = state.transactions.values().filter(|other| other.db == db && !other.state.is_over()).count();
+    let open = state.running_transactions().filter(|other| other.db == db).count();
     if open >= limits::MAX_OPEN_TRANSACTIONS {
         return Err(Error::limit(format!(
             "current running txns on db {db} is {open}, the limit is {}",

@@ -8,6 +8,7 @@ use crate::catalog::table::{Partition, Table, key_names};
 use crate::catalog::view::View;
 use crate::duration::duration_or_zero_ms;
 use coffer_proto::ids::{DbId, PartitionId, TableId, TransactionId};
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,7 +109,8 @@ impl History {
 pub struct Journal {
     /// The position of the next entry.
     pub(crate) next: u64,
-    pub(crate) entries: Map<u64, Entry>,
+    /// Not a [`Map`], whose pointers each commit would copy while a query holds the state.
+    pub(crate) entries: RedBlackTreeMapSync<u64, Entry>,
     /// The sum of the entries' weights.
     pub(crate) weight: u64,
     /// The time before which a table has no history.

@@ -4,6 +4,8 @@
 //! and queries use this to pin a state. The first change after a clone copies only the path to the changed value (the
 //! map of pointers, then the value), never the whole tree.
 
+mod index;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
@@ -11,7 +13,11 @@ use std::ops::{Index, RangeBounds};
 use std::sync::Arc;
 
 /// A `BTreeMap` with cheap copies.
-pub struct Map<K, V>(Arc<BTreeMap<K, Arc<V>>>);
+pub struct Map<K, V> {
+    entries: Arc<BTreeMap<K, Arc<V>>>,
+    /// Absent until [`Map::reindex`]. It is neither stored nor compared.
+    index: Option<Arc<index::Index<K>>>,
+}
 
 impl<K: Ord + Clone, V: Clone> Map<K, V> {
     pub fn new() -> Map<K, V> {
@@ -20,21 +26,23 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
 
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         // Avoid the copy when the key is absent.
-        if !self.0.contains_key(key) {
+        if !self.entries.contains_key(key) {
             return None;
         }
-        Arc::make_mut(&mut self.0).get_mut(key).map(Arc::make_mut)
+        self.mark_changed(key);
+        Arc::make_mut(&mut self.entries).get_mut(key).map(Arc::make_mut)
     }
 
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        Arc::make_mut(&mut self.0).insert(key, Arc::new(value)).map(Arc::unwrap_or_clone)
+        self.mark_changed(&key);
+        Arc::make_mut(&mut self.entries).insert(key, Arc::new(value)).map(Arc::unwrap_or_clone)
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        if !self.0.contains_key(key) {
+        if !self.entries.contains_key(key) {
             return None;
         }
-        Arc::make_mut(&mut self.0).remove(key).map(Arc::unwrap_or_clone)
+        Arc::make_mut(&mut self.entries).remove(key).map(Arc::unwrap_or_clone)
     }
 
     /// Inserts a value, or removes the key for `None`.
@@ -49,22 +57,30 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
     where
         V: Default,
     {
-        Arc::make_mut(Arc::make_mut(&mut self.0).entry(key).or_default())
+        self.mark_changed(&key);
+        Arc::make_mut(Arc::make_mut(&mut self.entries).entry(key).or_default())
     }
 
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
-        if self.0.iter().all(|(key, value)| keep(key, value)) {
+        if self.entries.iter().all(|(key, value)| keep(key, value)) {
             return;
         }
-        Arc::make_mut(&mut self.0).retain(|key, value| keep(key, value));
+        Arc::make_mut(&mut self.entries).retain(|key, value| keep(key, value));
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut)
+        self.index = None;
+        Arc::make_mut(&mut self.entries).values_mut().map(Arc::make_mut)
     }
 
     pub fn into_values(self) -> impl Iterator<Item = V> {
-        Arc::unwrap_or_clone(self.0).into_values().map(Arc::unwrap_or_clone)
+        Arc::unwrap_or_clone(self.entries).into_values().map(Arc::unwrap_or_clone)
+    }
+
+    /// A map with only these keys, which shares their values.
+    pub(crate) fn subset<'a>(&'a self, keys: impl Iterator<Item = &'a K>) -> Map<K, V> {
+        let entries = keys.filter_map(|key| Some((key.clone(), Arc::clone(self.entries.get(key)?))));
+        Map { entries: Arc::new(entries.collect()), index: None }
     }
 
     pub fn clear(&mut self) {
@@ -74,31 +90,31 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
 
 impl<K: Ord, V> Map<K, V> {
     pub fn get(&self, key: &K) -> Option<&V> {
-        self.0.get(key).map(|value| &**value)
+        self.entries.get(key).map(|value| &**value)
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
-        self.0.contains_key(key)
+        self.entries.contains_key(key)
     }
 
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.entries.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 
     pub fn keys(&self) -> btree_map::Keys<'_, K, Arc<V>> {
-        self.0.keys()
+        self.entries.keys()
     }
 
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> + ExactSizeIterator + Clone {
-        self.0.values().map(|value| &**value)
+        self.entries.values().map(|value| &**value)
     }
 
     pub fn iter(&self) -> Iter<'_, K, V> {
-        self.0.iter().map(pair)
+        self.entries.iter().map(pair)
     }
 
     /// The keys whose values differ in `other`, with both values. Shared values are not compared.
@@ -121,7 +137,7 @@ impl<K: Ord, V> Map<K, V> {
     }
 
     pub fn range(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.0.range(keys).map(pair)
+        self.entries.range(keys).map(pair)
     }
 }
 
@@ -133,30 +149,31 @@ fn pair<'a, K, V>((key, value): (&'a K, &'a Arc<V>)) -> (&'a K, &'a V) {
 
 impl<K, V> Default for Map<K, V> {
     fn default() -> Map<K, V> {
-        Map(Arc::new(BTreeMap::new()))
+        Map { entries: Arc::default(), index: None }
     }
 }
 
 impl<K, V> Clone for Map<K, V> {
     fn clone(&self) -> Map<K, V> {
-        Map(Arc::clone(&self.0))
+        Map { entries: Arc::clone(&self.entries), index: self.index.clone() }
     }
 }
 
 impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Map<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        self.entries.fmt(f)
     }
 }
 
 /// Unmodified clones are compared by pointer.
 impl<K: PartialEq, V: PartialEq> PartialEq for Map<K, V> {
     fn eq(&self, other: &Map<K, V>) -> bool {
-        if Arc::ptr_eq(&self.0, &other.0) {
+        if Arc::ptr_eq(&self.entries, &other.entries) {
             return true;
         }
-        let mut pairs = self.0.iter().zip(other.0.iter());
-        self.0.len() == other.0.len() && pairs.all(|(a, b)| a.0 == b.0 && (Arc::ptr_eq(a.1, b.1) || a.1 == b.1))
+        let mut pairs = self.entries.iter().zip(other.entries.iter());
+        self.entries.len() == other.entries.len()
+            && pairs.all(|(a, b)| a.0 == b.0 && (Arc::ptr_eq(a.1, b.1) || a.1 == b.1))
     }
 }
 
@@ -166,13 +183,13 @@ impl<K: Ord, V> Index<&K> for Map<K, V> {
     type Output = V;
 
     fn index(&self, key: &K) -> &V {
-        &self.0[key]
+        &self.entries[key]
     }
 }
 
 impl<K: Ord, V> FromIterator<(K, V)> for Map<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Map<K, V> {
-        Map(Arc::new(pairs.into_iter().map(|(key, value)| (key, Arc::new(value))).collect()))
+        Map { entries: Arc::new(pairs.into_iter().map(|(key, value)| (key, Arc::new(value))).collect()), index: None }
     }
 }
 
@@ -196,13 +213,13 @@ impl<K: Ord + Clone, V: Clone> IntoIterator for Map<K, V> {
     type IntoIter = std::iter::Map<btree_map::IntoIter<K, Arc<V>>, fn((K, Arc<V>)) -> (K, V)>;
 
     fn into_iter(self) -> Self::IntoIter {
-        Arc::unwrap_or_clone(self.0).into_iter().map(|(key, value)| (key, Arc::unwrap_or_clone(value)))
+        Arc::unwrap_or_clone(self.entries).into_iter().map(|(key, value)| (key, Arc::unwrap_or_clone(value)))
     }
 }
 
 impl<K: Serialize, V: Serialize> Serialize for Map<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(key, value)| (key, &**value)))
+        serializer.collect_map(self.entries.iter().map(|(key, value)| (key, &**value)))
     }
 }
 
@@ -224,14 +241,14 @@ mod tests {
     fn clones_share_values_until_modified() {
         let mut map = map();
         let copy = map.clone();
-        assert!(Arc::ptr_eq(&map.0, &copy.0));
+        assert!(Arc::ptr_eq(&map.entries, &copy.entries));
         assert_eq!(map.get_mut(&9), None);
         assert_eq!(map.remove(&9), None);
         map.retain(|_, _| true);
-        assert!(Arc::ptr_eq(&map.0, &copy.0));
+        assert!(Arc::ptr_eq(&map.entries, &copy.entries));
         map.get_mut(&1).unwrap().push('!');
         assert_eq!((map[&1].as_str(), copy[&1].as_str()), ("a!", "a"));
-        assert!(Arc::ptr_eq(&map.0[&2], &copy.0[&2]));
+        assert!(Arc::ptr_eq(&map.entries[&2], &copy.entries[&2]));
         assert_ne!(map, copy);
         assert_eq!(map.insert(1, "a".to_owned()), Some("a!".to_owned()));
         assert_eq!(map, copy);

@@ -133,7 +133,7 @@ pub(super) fn cluster_obstacle(state: &State) -> Option<String> {
 /// Tables in a database with a running job, and those with a load that a swap would probably wait for in vain.
 fn busy_tables(state: &State, facts: &Facts<'_>) -> BTreeSet<TableId> {
     let databases = state.active_jobs().filter_map(|job| state.databases.get(&job.database()?));
-    let open = state.transactions.values().filter(|load| !load.state.is_over());
+    let open = state.running_transactions();
     let long = open.filter(|load| facts.now_ms.saturating_sub(load.begun_ms) > HOLD_TIMEOUT.as_millis() as u64);
     let in_jobs = databases.flat_map(|database| database.tables.keys().copied());
     in_jobs.chain(long.map(|load| load.table)).chain(facts.postponed.iter().copied()).collect()

@@ -80,7 +80,7 @@ pub(super) const RECOVERED: &str = "the metadata was recovered";
 /// The databases as queries and backups see them.
 fn visible_databases(state: &State) -> Map<DbId, Database> {
     let mut databases = state.databases.clone();
-    for load in state.transactions.values().filter(|load| load.creates_table && !load.state.is_over()) {
+    for load in state.running_transactions().filter(|load| load.creates_table) {
         databases.get_mut(&load.db).into_iter().for_each(|database| database.tables.set(load.table, None));
     }
     databases
@@ -189,7 +189,7 @@ fn update_starts(history: &mut History, old: &Database, new: &Database, entry: &
 fn append(state: &mut State, db: DbId, entry: Entry) {
     let journal = state.history.journals.get_or_default(db);
     journal.weight += entry.weight();
-    journal.entries.insert(journal.next, entry);
+    journal.entries.insert_mut(journal.next, entry);
     journal.next += 1;
     trim(state, db);
 }
@@ -205,7 +205,8 @@ fn trim(state: &mut State, db: DbId) {
     while state.history.journal(db).is_some_and(|journal| must_shrink(state, journal)) {
         let journal = state.history.journals.get_or_default(db);
         let position = journal.entries.keys().next().copied().unwrap_or(journal.next);
-        let Some(entry) = journal.entries.remove(&position) else { break };
+        let Some(entry) = journal.entries.get(&position).cloned() else { break };
+        journal.entries.remove_mut(&position);
         journal.weight -= entry.weight();
         let exists = |table: &TableId| state.databases.get(&db).is_some_and(|found| found.tables.contains_key(table));
         entry.tables().into_iter().filter(exists).for_each(|table| journal.start_no_earlier(table, entry.at_ms));

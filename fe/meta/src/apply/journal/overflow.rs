@@ -77,7 +77,11 @@ fn remove_unreadable(state: &mut State, db: DbId) {
             .for_each(|table| journal.start_no_earlier(table, entry.at_ms));
         let mut rest = entry.clone();
         rest.previous.retain(is_read);
-        journal.entries.set(*position, Some(rest).filter(|rest| !rest.previous.is_empty()));
+        if rest.previous.is_empty() {
+            journal.entries.remove_mut(position);
+        } else {
+            journal.entries.insert_mut(*position, rest);
+        }
     }
     journal.weight = journal.entries.values().map(Entry::weight).sum();
     journal.checked_weight = journal.weight;

@@ -78,7 +78,8 @@ fn redate_history(state: &mut State, redating: &Redating, now_ms: u64) {
         journal.archives.values_mut().for_each(|archive| archive.end_timeline(WENT_BACK, now_ms));
         journal.starts.values_mut().for_each(|start_ms| *start_ms = redating.apply(*start_ms));
         let mut newest_ms = 0;
-        for entry in journal.entries.values_mut() {
+        for position in Vec::from_iter(journal.entries.keys().copied()) {
+            let Some(entry) = journal.entries.get_mut(&position) else { continue };
             let at_ms = redating.apply(entry.at_ms);
             if at_ms != entry.at_ms {
                 (entry.at_ms, entry.ahead_ms) = (at_ms.max(newest_ms + 1), 0);
