@@ -21,6 +21,8 @@ pub struct SegmentExpiry {
     pub deleted: BTreeSet<PackPrefix>,
     /// Those that an Object Lock keeps.
     pub locked: BTreeSet<PackPrefix>,
+    /// Those that another cluster may still be writing. They may be locked too.
+    pub maybe_open: BTreeSet<PackPrefix>,
 }
 
 impl Repository {
@@ -50,7 +52,9 @@ impl Repository {
                     .await?;
                 deleted.extend(deletable.iter().map(|segment| segment.id));
             }
-            Ok(SegmentExpiry { locked: &BTreeSet::from_iter(expired) - &(&deleted | &foreign_ends), deleted })
+            let kept = expired.into_iter().filter(|id| !deleted.contains(id));
+            let (maybe_open, locked) = kept.partition(|id| foreign_ends.contains(id));
+            Ok(SegmentExpiry { deleted, locked, maybe_open })
         })
     }
 }

@@ -51,7 +51,8 @@ impl fmt::Display for Reason {
             Reason::Recent => {
                 f.write_str("no readable snapshot or lease accounts for it, and it is less than 7 days old")
             }
-            Reason::MayBeOpen => f.write_str("another cluster archived changes here within 7 days, and may add more"),
+            Reason::MayBeOpen => f.write_str("another cluster archived changes here within 7 days, and may add more. Prune from that cluster, or with \
+                 cofferctl repository prune if it is gone"),
             Reason::Leased { holder } => write!(f, "leased by {holder}"),
             Reason::Held => f.write_str("the snapshot is on hold"),
             Reason::LostInfo => f.write_str("the snapshot has lost its info"),

@@ -188,6 +188,7 @@ impl Fates<'_> {
             true if is_recent => (true, "no snapshot that the rules keep leads to it"),
             true => (true, "it is older than continuous_retention"),
             false if self.expiry.locked.contains(id) => (false, "it is under Object Lock"),
+            false if self.expiry.maybe_open.contains(id) => (false, "another cluster may still be writing it"),
             false if is_recent => (false, "continuous_retention"),
             false => (false, "later changes or a running job may need it"),
         }
