@@ -33,7 +33,6 @@ CORE = [
 ]
 ALL = [
     *CORE,
-    Section("users-apart", "tests/bench/impact users --rounds 5 --storage /dev/shm"),
     Section("undo-loss", "tests/bench/undo loss"),
     Section("protection", f"{BENCH} protection --size 256MiB --rounds 5 --peers restic", "s3"),
     Section("ddl", f"{BENCH} ddl --frontends 3"),

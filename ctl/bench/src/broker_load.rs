@@ -18,6 +18,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use futures::{StreamExt, TryStreamExt};
 use indicatif::ProgressBar;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -61,7 +62,9 @@ async fn measure(args: &BrokerLoadArgs, home: &Home, state: &State) -> Result<()
         buckets: args.buckets,
     };
     let bytes = stage.make_files(args.scale, home, state).await?;
+    stage.fill("original", args.scale, 1..=PARTS).await?;
     let expected = stage.session.query(&TABLE.fingerprint("original")).await?;
+    stage.session.query("DROP DATABASE original FORCE").await?;
     let clients = CLIENTS_PER_BACKEND * usize::from(args.backends);
     let contenders = [Contender::Broker, Contender::Stream { clients: 1 }, Contender::Stream { clients }];
     let mut times: [Vec<Duration>; 3] = Default::default();
@@ -97,16 +100,24 @@ struct Stage {
 }
 
 impl Stage {
-    /// Fills the database `original` and copies its Parquet files. Returns their size.
-    async fn make_files(&mut self, scale: f64, home: &Home, state: &State) -> Result<u64> {
-        self.session.query("CREATE DATABASE original").await?;
-        self.session.query(&TABLE.create_unpartitioned("original", 1, 1)).await?;
-        let loader = Loader::new(&self.http, "root", "", "original")?;
-        for part in 1..=PARTS {
+    async fn fill(&mut self, database: &str, scale: f64, parts: RangeInclusive<u32>) -> Result<()> {
+        self.session.query(&format!("CREATE DATABASE {database}")).await?;
+        self.session.query(&TABLE.create_unpartitioned(database, 1, 1)).await?;
+        let loader = Loader::new(&self.http, "root", "", database)?;
+        for part in parts {
             let label = format!("part_{part}");
             loader
                 .load(Part { table: TABLE, scale, part, parts: PARTS, label: &label }, &ProgressBar::hidden())
                 .await?;
+        }
+        Ok(())
+    }
+
+    /// Loads the rows and copies their Parquet files. Returns their size.
+    async fn make_files(&mut self, scale: f64, home: &Home, state: &State) -> Result<u64> {
+        // Each load has its own table, because a compaction would leave the same rows in two files.
+        for part in 1..=PARTS {
+            self.fill(&format!("part_{part}"), scale, part..=part).await?;
         }
         let data: Vec<PathBuf> = state.of_role(Role::Backend).map(|node| home.data(&node.name).join("data")).collect();
         fsx::create_dir(&self.directory)?;
