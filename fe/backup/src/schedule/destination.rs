@@ -119,14 +119,13 @@ impl<'a> Destination<'a> {
     /// Whether no more snapshots are on their way, or a whole run's worth has arrived since the last verification.
     pub(super) fn has_whole_run(self) -> bool {
         let (arrived, targets) = (self.rotation().backups, &self.schedule.targets);
+        let has_run_ended = || {
+            targets.values().all(|one| one.ticket.is_none() && !one.job.is_some_and(|job| is_active(self.state, job)))
+        };
         match self.copies {
-            Some(copies) => arrived >= copies.newest.len() as u64 || copies.pending.is_empty(),
-            None => {
-                arrived >= targets.len() as u64
-                    || targets
-                        .values()
-                        .all(|one| one.ticket.is_none() && !one.job.is_some_and(|job| is_active(self.state, job)))
-            }
+            // A fast copy has nothing pending between two backups of one run.
+            Some(copies) => arrived >= copies.newest.len() as u64 || copies.pending.is_empty() && has_run_ended(),
+            None => arrived >= targets.len() as u64 || has_run_ended(),
         }
     }
 
