@@ -118,22 +118,20 @@ fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = Pa
     })
 }
 
-/// The recent backups of a database in repositories that still exist, newest first.
+/// The recent backups of a database in repositories that still exist, newest first. Job ids give the order, because the
+/// clock may have gone back.
 pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
-    let mut all: Vec<Candidate> = history(state, database).map(|past| Candidate::of(&past)).collect();
+    let mut all = Vec::from_iter(history(state, database).map(|past| (past.job, Candidate::of(&past))));
     // Add the finished jobs too, because Coffer 0.1.0 recorded its backups only in the job list.
     let jobs = state.backups.values().filter(|job| job.db == database.id && !job.is_for_migration());
-    all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| Candidate {
-        finished_ms: job.times.finished,
-        repository: job.repository,
-        label: job.label.clone(),
-        timestamp: job.timestamp.clone(),
+    all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| {
+        let (label, timestamp) = (job.label.clone(), job.timestamp.clone());
+        (job.id, Candidate { finished_ms: job.times.finished, repository: job.repository, label, timestamp })
     }));
-    all.retain(|backup| state.repositories.contains_key(&backup.repository));
-    all.sort_by_key(|backup| (Reverse(backup.finished_ms), backup.label.clone()));
+    all.retain(|(_, backup)| state.repositories.contains_key(&backup.repository));
+    all.sort_by_key(|(job, backup)| Reverse((*job, backup.finished_ms)));
     all.dedup();
-    all.truncate(MAX_CANDIDATES);
-    all
+    all.into_iter().take(MAX_CANDIDATES).map(|(_, backup)| backup).collect()
 }
 
 /// The other backups that are some partition's last, if the newest one holds only part of the database.

@@ -185,6 +185,17 @@ fn a_snapshot_limits_the_loss_only_if_it_is_intact_and_in_the_past() {
 }
 
 #[test]
+fn a_later_backup_is_the_newest_even_if_the_clock_went_back() {
+    let (mut state, first) = backed_up();
+    let mut later = state.backups.values().next().unwrap().clone();
+    (later.id.0, later.label, later.times.finished) =
+        (later.id.0 + 1, "later".to_owned(), first.backup.finished_ms - 1);
+    state.backups.insert(later.id, later);
+    let labels = Vec::from_iter(candidates(&state, database(&state)).into_iter().map(|backup| backup.label));
+    assert_eq!(labels, ["later", &first.backup.label]);
+}
+
+#[test]
 fn a_good_newest_backup_hides_no_other_trouble() {
     let (state, newest) = backed_up();
     let causes = |state: &State, newest: Option<&Newest>, gone: &[Candidate]| {
