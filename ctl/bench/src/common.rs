@@ -16,8 +16,6 @@ use tokio::process::Command;
 pub(crate) const UP_TIMEOUT_S: u64 = 120;
 /// Each process's peak memory should stay under this.
 pub(crate) const MEMORY_LIMIT: u64 = 256 << 20;
-/// The setting in which a cluster without compaction differs from the defaults.
-pub(crate) const NO_COMPACTION: &str = "compaction_workers = 0";
 /// A job's poll interval is 2% of its elapsed time, within these bounds, because polling takes CPU time from the job.
 const POLL_MIN: Duration = Duration::from_millis(4);
 const POLL_MAX: Duration = Duration::from_millis(200);
@@ -62,7 +60,7 @@ pub(crate) fn print_settings(rows: &[Vec<String>]) {
 
 /// The row of [`print_settings`] for a cluster without compaction.
 pub(crate) fn no_compaction_row() -> Vec<String> {
-    ["changed settings", "Coffer", NO_COMPACTION].map(str::to_owned).to_vec()
+    ["changed settings", "Coffer", "compaction_workers = 0"].map(str::to_owned).to_vec()
 }
 
 /// The `local_roots` setting that `location` needs: its directory if it is a `file://` URL, otherwise empty.

@@ -43,11 +43,6 @@ pub(crate) async fn run(args: &IncrementalArgs) -> Result<()> {
     Ok(())
 }
 
-/// Compaction would change the files between the backups that these scenarios compare.
-fn without_compaction(scenario: Scenario) -> bool {
-    matches!(scenario, Scenario::OnePercent | Scenario::Unchanged)
-}
-
 /// These scenarios measure what compaction costs backups that are hours apart, by when its input files are gone. They
 /// run within minutes, so with the defaults BACKUP and RESTORE could still use those files.
 fn without_history(scenario: Scenario) -> bool {
@@ -73,7 +68,7 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
         Scenario::Console => Trace::insert(Duration::ZERO, &mut properties).await?,
         _ => None,
     };
-    let (home, state) = cluster::create(&up, without_compaction(scenario)).await?;
+    let (home, state) = cluster::create(&up, false).await?;
     let measured = interrupt::run_until_signal(async {
         let mut stage = Stage::prepare(args, &home, &state, &*store, &folder, &properties).await?;
         if without_history(scenario) {
@@ -117,9 +112,9 @@ async fn measure(
     if restic.is_some() {
         print_connections();
     }
-    let changes = [(without_compaction(scenario), common::NO_COMPACTION), (without_history(scenario), NO_HISTORY)];
-    let changed: Vec<&str> = changes.into_iter().filter(|(applies, _)| *applies).map(|(_, setting)| setting).collect();
-    report::changed_settings(&changed);
+    if without_history(scenario) {
+        report::figure("changed settings", NO_HISTORY);
+    }
     stage.peaks.print();
     Ok(())
 }

@@ -12,6 +12,7 @@ mod ddl;
 mod failover;
 mod files;
 mod fsync;
+mod idle;
 mod import;
 mod incremental;
 mod load;

@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
     };
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-protection-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
-    let (home, state) = cluster::create(&up, true).await?;
+    let (home, state) = cluster::create(&up, false).await?;
     let measured = interrupt::run_until_signal(async {
         let mut stage = Stage::load(args, &home, &state).await?;
         let mut times = Times::new();
@@ -157,6 +157,5 @@ fn summarize(stage: &Stage<'_>, times: &Times) {
     if times.contains_key(&(Step::Backup, Contender::Restic)) {
         print_connections();
     }
-    report::changed_settings(&[common::NO_COMPACTION]);
     stage.peaks.print();
 }

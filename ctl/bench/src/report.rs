@@ -11,13 +11,6 @@ pub(crate) fn figure(what: &str, value: &str) {
     screen::line(&format!("{what:<57}  {value}"));
 }
 
-/// Print the settings in which the cluster differs from Coffer's defaults, if any.
-pub(crate) fn changed_settings(settings: &[&str]) {
-    if !settings.is_empty() {
-        figure("changed settings", &settings.join(", "));
-    }
-}
-
 pub(crate) fn size(what: &str, bytes: u64) {
     figure(what, &format!("{:.2} MiB", bytes as f64 / f64::from(1 << 20)));
 }

@@ -49,11 +49,11 @@ impl<'a> Restic<'a> {
         self.backup_of(&self.source).await
     }
 
-    /// An untimed backup that, like BACKUP, leaves out the files that compaction has replaced but not yet deleted.
-    pub(crate) async fn backup_during_compaction(&self) -> Result<()> {
+    /// A backup that, like BACKUP, leaves out the files that compaction has replaced but not yet deleted.
+    pub(crate) async fn backup_current(&self) -> Result<Duration> {
         let current = self.scratch.join("current");
         Files::link_current(std::slice::from_ref(&self.source), &current)?;
-        self.backup_of(&current).await.map(drop)
+        self.backup_of(&current).await
     }
 
     async fn backup_of(&self, dir: &Path) -> Result<Duration> {

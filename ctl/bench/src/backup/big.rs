@@ -5,6 +5,7 @@ use super::tree::Tree;
 use crate::cli::BackupBenchArgs;
 use crate::common::{self, Target, median};
 use crate::cpu::Cpu;
+use crate::idle;
 use crate::store::peers::Direction;
 use crate::store::transfers::Streams;
 use crate::timing::{Timing, cpu_times, synced, unsynced};
@@ -46,11 +47,11 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
         tools.push(Tool { name: peer.name.clone(), streams, rounds: Rounds::default() });
     }
     // The backends' periodic scan may have found more to merge during the warm-up.
-    stage.wait_for_compaction().await?;
+    idle::wait_for_compaction(stage.state, stage.args.limit).await?;
     let tree = stage.link(Table::LineItem.name(), "big").await?;
     for round in 1..=stage.args.rounds {
         let label = format!("big_{round}");
-        stage.wait_until_idle().await;
+        idle::wait(stage.state).await;
         // Each round has another order, so that nobody always follows the others' writes. `None` is Coffer.
         let mut order = Vec::from_iter((0..tools.len()).map(Some).chain([None]));
         order.rotate_right(round as usize % (tools.len() + 1));
@@ -108,7 +109,7 @@ async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
         stage.loader.load(Part { table, scale, part, parts, label: &label }, &bar).await?;
     }
     bar.finish_and_clear();
-    stage.wait_for_compaction().await?;
+    idle::wait_for_compaction(stage.state, stage.args.limit).await?;
     common::wait_for_stable_memory(stage.state).await;
     let tree = stage.link(table.name(), "big").await?;
     screen::line(&format!(

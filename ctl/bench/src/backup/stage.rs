@@ -4,7 +4,6 @@ use super::report::Report;
 use super::tree::Tree;
 use crate::cli::BackupBenchArgs;
 use crate::common::{self, reset_peak_memory, settle};
-use crate::cpu::Cpu;
 use crate::files::Amount;
 use crate::store::peers::Peer;
 use crate::store::transfers::{Streams, Transfers};
@@ -21,11 +20,6 @@ use std::time::{Duration, Instant};
 
 pub(super) const DATABASE: &str = "bench";
 const REPOSITORY: &str = "bench_repo";
-/// The cluster is idle when it uses at most a tenth of a core during this time.
-const IDLE_SAMPLE: Duration = Duration::from_millis(200);
-const MAX_IDLE_SAMPLES: u32 = 50;
-/// Longer than the pauses of a rate-limited compaction.
-const COMPACTION_SAMPLE: Duration = Duration::from_secs(3);
 
 pub(super) struct Stage<'a> {
     pub(super) args: &'a BackupBenchArgs,
@@ -143,33 +137,6 @@ impl Stage<'_> {
             self.report.memory(&node.name, what, peak);
         }
         Ok(timing)
-    }
-
-    /// Waits for work in the background, such as the deletion of dropped tablets, which would count as the next job's.
-    pub(super) async fn wait_until_idle(&self) {
-        for _ in 0..MAX_IDLE_SAMPLES {
-            if self.is_idle_for(IDLE_SAMPLE).await {
-                return;
-            }
-        }
-        screen::stderr_line("warning: the cluster is still busy, so the next job's CPU time may be too high");
-    }
-
-    /// Waits until the backends have merged what was loaded, so that all tools transfer the same files.
-    pub(super) async fn wait_for_compaction(&self) -> Result<()> {
-        let (begun, limit) = (Instant::now(), self.args.limit);
-        while !self.is_idle_for(COMPACTION_SAMPLE).await {
-            if begun.elapsed().as_secs() > limit {
-                return Err(Error::timeout(format!("the cluster is still busy {limit} s after the load (--limit)")));
-            }
-        }
-        Ok(())
-    }
-
-    async fn is_idle_for(&self, sample: Duration) -> bool {
-        let before = Cpu::now(&self.state.processes);
-        tokio::time::sleep(sample).await;
-        Cpu::now(&self.state.processes).since(&before).cluster() <= sample / 10
     }
 
     /// Links the current files of `table` into this run's directory `name`.

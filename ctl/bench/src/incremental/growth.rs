@@ -27,7 +27,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
         }
         stage.incremental(&format!("run_{number}")).await?;
         if let Some(restic) = restic {
-            restic.backup_during_compaction().await?;
+            restic.backup_current().await?;
         }
     }
     stage.full(FULL_LABEL).await?;

@@ -5,8 +5,8 @@ use super::data;
 use super::observe::usage;
 use super::stage::{BASELINE, CHAIN, Stage};
 use crate::common::{Target, settle};
-use crate::report;
 use crate::restic::{RESTIC, Restic};
+use crate::{idle, report};
 use coffer_ctl::client::progress;
 use coffer_stdx::Result;
 use std::time::Duration;
@@ -41,21 +41,23 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     let args = stage.args;
     progress::chapter(&format!("one-percent: 1% new rows in {} tablets, 1 replica", args.buckets));
     let mut rows = data::create_filled(stage, "DUPLICATE", args.one_percent_size).await?;
+    idle::wait_for_compaction(stage.state, stage.args.limit).await?;
     stage.incremental("run_0").await?;
     if let Some(restic) = restic {
-        report::times("restic, first backup", &[restic.backup().await?]);
+        report::times("restic, first backup", &[restic.backup_current().await?]);
     }
     let (mut incremental, mut full, mut peer) = (Rounds::default(), Rounds::default(), Rounds::default());
     for round in 1..=args.rounds {
         data::append(stage, 1, rows / 100).await?;
         rows += rows / 100;
+        idle::wait_for_compaction(stage.state, stage.args.limit).await?;
 
         let before = settled_bytes(stage, CHAIN).await?;
         let took = stage.incremental(&format!("run_{round}")).await?;
         incremental.push(took, before, settled_bytes(stage, CHAIN).await?);
         if let Some(restic) = restic {
             let before = settled_bytes(stage, RESTIC).await?;
-            let took = restic.backup().await?;
+            let took = restic.backup_current().await?;
             peer.push(took, before, settled_bytes(stage, RESTIC).await?);
         }
         // Full backups are kept: freeing their blocks would slow the disk during the next round.

@@ -46,7 +46,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
         }
         // Back up with restic only in the last `KEEP_LAST` runs, to match `restic forget --keep-last --prune`.
         if let Some(restic) = restic.filter(|_| run + KEEP_LAST > runs) {
-            restic.backup_during_compaction().await?;
+            restic.backup_current().await?;
         }
     }
     if restic.is_some() {

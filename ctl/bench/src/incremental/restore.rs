@@ -37,7 +37,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     let saved = Saved { bytes: backup.number("BytesTotal")?, fingerprint: stage.fingerprint(TABLE).await? };
     report::size("snapshot, without its metadata", saved.bytes);
     if let Some(restic) = restic {
-        restic.backup_during_compaction().await?;
+        restic.backup_current().await?;
     }
 
     let one_percent = (per_step * STEPS).div_ceil(100);

@@ -8,9 +8,9 @@ use super::observe::{requests, usage};
 use super::stage::{CHAIN, Stage};
 use crate::common::{self, Target};
 use crate::files::Files;
-use crate::report;
 use crate::restic::{RESTIC, Restic};
 use crate::rows::ROWS_PER_TABLET;
+use crate::{idle, report};
 use coffer_ctl::client::progress;
 use coffer_stdx::Result;
 use coffer_stdx::error::Context;
@@ -28,9 +28,10 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     for _ in 0..stage.args.tablet_files {
         data::append(stage, partitions, ROWS_PER_TABLET * u64::from(buckets)).await?;
     }
+    idle::wait_for_compaction(stage.state, stage.args.limit).await?;
     common::wait_for_stable_memory(stage.state).await;
-    let mut files = Files::find(&[common::data_dir(stage.home, stage.state)?])?.paths;
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
+    let data = common::data_dir(stage.home, stage.state)?;
+    let files = Files::link_current(&[data], &stage.home.repos().join("files"))?.paths;
 
     reset_access_times(&files).await?;
     report::times("first BACKUP", &[stage.incremental("run_1").await?]);
@@ -54,9 +55,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     }
 
     if let Some(restic) = restic {
-        report::times("restic, first backup", &[restic.backup().await?]);
+        report::times("restic, first backup", &[restic.backup_current().await?]);
         let before = usage(stage, RESTIC).await?.bytes;
-        report::times("restic, second backup", &[restic.backup().await?]);
+        report::times("restic, second backup", &[restic.backup_current().await?]);
         report::size("restic, added to the repository", usage(stage, RESTIC).await?.bytes.saturating_sub(before));
     }
     Ok(())

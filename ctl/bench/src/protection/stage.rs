@@ -3,6 +3,7 @@
 use crate::cli::ProtectionArgs;
 use crate::common::{self, reset_peak_memory};
 use crate::files::Files;
+use crate::idle;
 use crate::report::{self, Peaks};
 use crate::rows::{self, Rows};
 use coffer_ctl::client::{self, progress};
@@ -12,7 +13,7 @@ use coffer_ctl::tour::load::Loader;
 use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The repository's encryption passphrase. It is not a secret, because it protects only generated rows.
@@ -49,10 +50,10 @@ impl<'a> Stage<'a> {
             let (label, bar) = (format!("load_{seed}"), ProgressBar::hidden());
             loader.load_rows("measured", &label, &bar, move |give| Ok(rows.write_with_ids(ids, give))).await?;
         }
+        idle::wait_for_compaction(state, args.limit).await?;
         common::wait_for_stable_memory(state).await;
         let (data, files) = (common::data_dir(home, state)?, home.repos().join("files"));
-        common::run("cp", &[Path::new("-al"), &data, &files]).await?;
-        let bytes = Files::find(std::slice::from_ref(&files))?.bytes;
+        let bytes = Files::link_current(&[data], &files)?.bytes;
         report::size("the table's files", bytes);
         Ok(Stage { args, home, state, session, files, bytes, peaks: Peaks::default() })
     }
