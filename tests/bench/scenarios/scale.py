@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Iterator
 
-from . import cpu, report
+from . import cpu, pair, report
 from .cluster import Cluster, Site
 from .table import Table
 
@@ -17,6 +17,8 @@ PAUSE_S = 3
 LOADING, IDLE, SMALL_LOAD, BACKUP = "creating and loading", "an idle second", "one small load", "a full BACKUP"
 # The larger cluster takes so long to load that its first files may have left the kernel's caches.
 CACHED_BACKUP = "a second full BACKUP"
+FIRST_RUN = "the schedule's first run"
+REPOSITORY = "manual"
 MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH = 1.2, 1.5
 
 
@@ -42,18 +44,24 @@ def measure(cluster: Cluster, count: int, args: argparse.Namespace) -> dict[str,
         tables = [Table(cluster, f"t{number}", args.partitions, args.buckets) for number in range(count)]
         for table in tables:
             table.load_partitions(range(args.partitions), ROWS_PER_TABLET * args.buckets)
+    cluster.attach(REPOSITORY)
+    # Before the schedule, whose first run would bring the files into the kernel's caches.
+    with phase(BACKUP):
+        cluster.full_backup("whole", REPOSITORY)
+    with phase(FIRST_RUN):
+        pair.protect(cluster)
+        pair.settle(cluster)
     with phase(IDLE, args.idle):
         time.sleep(args.idle)
     with phase(SMALL_LOAD, args.loads):
         for number in range(args.loads):
             tables[0].load(SMALL_LOAD_ROWS, partition=number % args.partitions)
-    with phase(BACKUP):
-        cluster.full_backup("whole", "safe")
+        cluster.wait_for_archive()
     with phase(CACHED_BACKUP):
-        cluster.full_backup("again", "safe")
+        cluster.full_backup("again", REPOSITORY)
     cpu.announce(cluster, f"{size}, restoring and checking the first and the last table")
     for table in {tables[0], tables[-1]}:
-        table.check_backup("whole", "safe")
+        table.check_backup("again", REPOSITORY)
     return totals
 
 
@@ -61,7 +69,7 @@ def run(site: Site, args: argparse.Namespace) -> None:
     print(f"== scale: tables of {args.partitions} partitions and {args.buckets} buckets on {args.backends} backends", flush=True)
     site.timeout_s, few, many, totals = args.timeout, min(args.tables), max(args.tables), {}
     for count in sorted(set(args.tables)):
-        with site.repository() as safe, site.cluster(safe, args.backends, not args.direct, health_check=True) as cluster:
+        with site.repository() as safe, site.cluster(safe, args.backends, not args.direct, attach=False, health_check=True) as cluster:
             totals[count] = measure(cluster, count, args)
             if count == many and few < many:
                 compare(totals[few], totals[many], many / few)
