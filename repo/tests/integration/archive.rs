@@ -260,6 +260,33 @@ async fn prune_keeps_a_segment_until_no_snapshot_leads_to_it() {
 }
 
 #[tokio::test]
+async fn prune_reports_each_segment_that_it_keeps_without_a_snapshot() {
+    for (is_open, advice) in [(true, "resume"), (false, "VERIFY")] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut repository, last) = write(dir.path()).await;
+        if is_open {
+            repository = repository.with_open_segments(vec![(head(sample::PREFIX, sample::id(), START), last)]);
+            assert_eq!(repository.prune(&Remover::default(), true).await.unwrap().items, []);
+            repository.remove_snapshot(&sample::id(), START, &|| Ok(())).await.unwrap();
+        } else {
+            let folder =
+                fs::read_dir(dir.path().join(repository.layout().snapshot_folder(sample::id().label()))).unwrap();
+            let info = folder.flatten().find(|file| file.file_name().to_string_lossy().starts_with("__info_"));
+            fs::remove_file(info.unwrap().path()).unwrap();
+        }
+        for dry_run in [true, false] {
+            let items = repository.prune(&Remover::default(), dry_run).await.unwrap().items;
+            let kept = Vec::from_iter(items.iter().filter(|item| !item.deleted && item.path.contains("/archive/")));
+            assert!(
+                matches!(kept[..], [one] if one.reason.contains(advice) && one.objects >= 3),
+                "{advice}: {items:?}"
+            );
+            assert_eq!(records(dir.path()).len(), 3);
+        }
+    }
+}
+
+#[tokio::test]
 #[ignore = "writes the golden files"]
 async fn write_golden_files() {
     fs::create_dir(golden()).unwrap();

@@ -35,6 +35,10 @@ pub(super) enum Reason {
     Recent,
     /// The object is in the newest segment of another cluster's archive.
     MayBeOpen,
+    /// The object is in a segment that this cluster writes, and to which no snapshot leads.
+    Open,
+    /// The object is in another segment to which no snapshot is known to lead.
+    Stranded,
     Leased {
         holder: String,
     },
@@ -53,6 +57,14 @@ impl fmt::Display for Reason {
             }
             Reason::MayBeOpen => f.write_str("another cluster archived changes here within 7 days, and may add more. Prune from that cluster, or with \
                  cofferctl repository prune if it is gone"),
+            Reason::Open => f.write_str(
+                "no snapshot leads to these archived changes, but their schedule may add more. Run the schedule \
+                 (resume it if it is paused) or drop it, then prune again",
+            ),
+            Reason::Stranded => f.write_str(
+                "no readable snapshot leads to these archived changes, but a running job or a repair may need them. \
+                 Prune again later; if they stay, run VERIFY REPOSITORY",
+            ),
             Reason::Leased { holder } => write!(f, "leased by {holder}"),
             Reason::Held => f.write_str("the snapshot is on hold"),
             Reason::LostInfo => f.write_str("the snapshot has lost its info"),

@@ -1,0 +1,57 @@
+//! Reports the segments that stay although no snapshot leads to them. SHOW ARCHIVE has no range for them, so an operator who
+//! must erase rows learns of them only here.
+
+use super::report::{Reason, Tally};
+use crate::archive::segment::{Segment, Segments};
+use crate::delete::collector::Scan;
+use crate::format::layout::{ObjectKind, PackPrefix};
+use crate::format::stray::is_litter;
+use crate::repository::Repository;
+use crate::repository::objects::{concurrently_small, unless_transient};
+use coffer_stdx::Result;
+use coffer_store::Entry;
+use futures::FutureExt;
+use std::collections::BTreeSet;
+
+/// Segments whose listings are in memory together.
+const LISTED_AT_ONCE: usize = 16;
+
+impl Repository {
+    /// Counts the objects of the stranded segments, and returns a problem for each one that cannot be listed.
+    pub(super) async fn tally_stranded(
+        &self,
+        segments: &Segments,
+        expired: &BTreeSet<&PackPrefix>,
+        scan: &Scan,
+        tally: &mut Tally,
+    ) -> Result<Vec<String>> {
+        let has_snapshot = |segment: &Segment| {
+            let id = &segment.head.snapshot;
+            scan.snapshots.get(id).is_some_and(|objects| objects.keys().any(|object| object.kind == ObjectKind::Info))
+                || scan.leases.iter().any(|lease| !lease.has_ended && lease.writes(id))
+        };
+        let (reachable, mut problems) = (segments.reachable(has_snapshot), Vec::new());
+        let stranded =
+            Vec::from_iter(segments.ids().into_iter().filter(|id| !reachable.contains(id) && !expired.contains(id)));
+        let list = |id: PackPrefix| {
+            async move { Ok((id, unless_transient(self.entries_in(&self.layout.segment(id), true).await)?)) }.boxed()
+        };
+        for some in stranded.chunks(LISTED_AT_ONCE) {
+            for (id, listed) in concurrently_small(some.to_vec(), list).await? {
+                let folder = self.layout.segment(id);
+                let reason = if self.open_segments.contains_key(&id) { Reason::Open } else { Reason::Stranded };
+                problems.extend(
+                    listed.as_ref().err().map(|error| format!("Cannot list '{folder}', so it is kept: {error}")),
+                );
+                for entry in listed.unwrap_or_default() {
+                    if let Entry::Object(object) = entry
+                        && !is_litter(self.layout.below_root(&object.path))
+                    {
+                        tally.add(folder.clone(), reason.clone(), object.bytes);
+                    }
+                }
+            }
+        }
+        Ok(problems)
+    }
+}
