@@ -56,7 +56,7 @@ impl<'a> Restic<'a> {
         self.backup_of(&current).await
     }
 
-    async fn backup_of(&self, dir: &Path) -> Result<Duration> {
+    pub(crate) async fn backup_of(&self, dir: &Path) -> Result<Duration> {
         // Ignore ctime: BACKUP changes it by creating hard links, which would make restic read every file again.
         let command = ["backup", "--json", "--compression", "off", "--ignore-ctime", "."];
         // restic syncs the files of a local repository itself.

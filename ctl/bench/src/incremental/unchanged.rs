@@ -30,8 +30,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     }
     idle::wait_for_compaction(stage.state, stage.args.limit).await?;
     common::wait_for_stable_memory(stage.state).await;
-    let data = common::data_dir(stage.home, stage.state)?;
-    let files = Files::link_current(&[data], &stage.home.repos().join("files"))?.paths;
+    // Link once: restic would store new directories again.
+    let (data, links) = (common::data_dir(stage.home, stage.state)?, stage.home.repos().join("files"));
+    let files = Files::link_current(&[data], &links)?.paths;
 
     reset_access_times(&files).await?;
     report::times("first BACKUP", &[stage.incremental("run_1").await?]);
@@ -55,9 +56,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     }
 
     if let Some(restic) = restic {
-        report::times("restic, first backup", &[restic.backup_current().await?]);
+        report::times("restic, first backup", &[restic.backup_of(&links).await?]);
         let before = usage(stage, RESTIC).await?.bytes;
-        report::times("restic, second backup", &[restic.backup_current().await?]);
+        report::times("restic, second backup", &[restic.backup_of(&links).await?]);
         report::size("restic, added to the repository", usage(stage, RESTIC).await?.bytes.saturating_sub(before));
     }
     Ok(())
