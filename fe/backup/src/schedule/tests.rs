@@ -5,14 +5,15 @@ mod promise;
 mod reasons;
 mod retention_model;
 
-use super::destination::Destination;
+use super::destination::{Destination, Role};
 use super::planner::{MAX_JOBS_PER_SCHEDULE, Planner, Step, Task};
 use super::properties::{self, Options};
 use super::retention::plan::{Plan, Rules};
 use super::retention::{self, Period};
-use super::{ownership, statement, timing};
+use super::{ownership, rotation, statement, timing};
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::Access;
+use coffer_fe_meta::catalog::copy::ScheduleCopies;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::schedule::{Schedule, ScheduleSpec, Selection, Success, Target, Timing};
@@ -22,9 +23,8 @@ use coffer_fe_meta::state::State;
 use coffer_fe_meta::{feature_version, fixtures};
 use coffer_fe_sql::ast::Properties;
 use coffer_proto::ids::{DbId, JobId};
-use coffer_repo::Tally;
 use coffer_repo::layout::{check_label, timestamp_text};
-use coffer_repo::{Content, Listed, ScheduleTag, SnapshotEntry, SnapshotId, SnapshotStatus, SnapshotSummary};
+use coffer_repo::{Content, Listed, ScheduleTag, SnapshotEntry, SnapshotId, SnapshotStatus, SnapshotSummary, Tally};
 use coffer_stdx::testing::seeds;
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ fn proposal(state: &State, task: &Task, now_ms: u64) -> Command {
         Step::Advance { revision, fire } => ScheduleChange::Advance { revision, fire },
         Step::Retain { sequence } => ScheduleChange::Retained { sequences: vec![sequence], error: None, retry: false },
         Step::Verify => {
-            let spec = super::rotation::next_turn(record(state), now_ms, 600).unwrap();
+            let spec = rotation::next_turn(record(state), now_ms, 600).unwrap();
             return Command::Verify { change: coffer_fe_meta::command::VerifyChange::Create(spec), now_ms };
         }
         Step::Start { database, ticket } if database == coffer_fe_meta::catalog::schedule::GLOBAL => {
@@ -373,6 +373,28 @@ fn verification_turns_cover_all_positions_once_per_period_and_a_cancelled_one_is
     assert_eq!(lead(&mut state, 20 * HOUR), 1);
     let after_a_pause = state.verifications.values().next_back().unwrap().spec.share;
     assert!(matches!(after_a_pause, Share::Turn { first: 0, last: u64::MAX, .. }));
+}
+
+#[test]
+fn a_copy_that_has_caught_up_is_verified_only_after_the_run() {
+    let (mut state, mut copies) = (cluster(2), ScheduleCopies::default());
+    apply(&mut state, &command(ScheduleChange::Alter { timing: None, properties: property("verify_every", "4h") }, 0));
+    let earlier = Success { had_tables: true, label: "l".to_owned(), sequence: 1, finished_ms: 0 };
+    for db in state.databases.keys() {
+        copies.newest.insert(*db, (earlier.clone(), String::new()));
+    }
+    copies.rotation.backups = 1;
+    let is_due = |state: &State| {
+        rotation::is_due(Destination {
+            role: Role::Copy,
+            copies: Some(&copies),
+            ..Destination::first(state, record(state))
+        })
+    };
+    assert_eq!(lead(&mut state, HOUR), 2);
+    assert!(!is_due(&state));
+    end_jobs(&mut state);
+    assert!(is_due(&state));
 }
 
 /// A snapshot of `d0` whose label is its sequence number.
