@@ -67,7 +67,7 @@ pub(crate) struct Client {
     name: &'static str,
     frontends: Vec<Ipv4Addr>,
     random: Random,
-    /// With the time of its last answer.
+    /// With the time of its last statement. Days may be skipped while the answer is on its way.
     connection: Cell<Option<(Socket, u64)>>,
 }
 
@@ -121,8 +121,9 @@ impl Client {
             Some((socket, used_ms)) if events::now() - used_ms < MAX_IDLE_MS => socket,
             _ => self.connect().await?,
         };
+        let sent_ms = events::now();
         let answer = protocol::query(&mut socket, statement).await?;
-        self.connection.set(Some((socket, events::now())));
+        self.connection.set(Some((socket, sent_ms)));
         Ok(answer)
     }
 
