@@ -287,6 +287,24 @@ async fn prune_reports_each_segment_that_it_keeps_without_a_snapshot() {
 }
 
 #[tokio::test]
+async fn prune_is_not_silent_when_an_unreadable_lease_keeps_a_segment() {
+    for (age_in_days, is_blocked) in [(0, true), (400, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (repository, _) = write(dir.path()).await;
+        repository.remove_snapshot(&sample::id(), START, &|| Ok(())).await.unwrap();
+        let lease = dir.path().join("__coffer_repository_golden/leases/restore-0123456789abcdef");
+        fs::create_dir_all(lease.parent().unwrap()).unwrap();
+        fs::write(&lease, "{").unwrap();
+        let written = SystemTime::now() - Duration::from_secs(age_in_days * 86_400);
+        fs::File::open(lease).unwrap().set_modified(written).unwrap();
+        let report = repository.prune(&Remover::default(), false).await.unwrap();
+        let is_listed = report.items.iter().any(|item| !item.deleted && item.path.contains("/archive/"));
+        assert_eq!(records(dir.path()).len(), 3);
+        assert_eq!((!report.problems.is_empty(), is_listed), (is_blocked, !is_blocked), "{report:?}");
+    }
+}
+
+#[tokio::test]
 #[ignore = "writes the golden files"]
 async fn write_golden_files() {
     fs::create_dir(golden()).unwrap();

@@ -63,11 +63,6 @@ pub(super) fn batches(all: &Segments, expired: &[PackPrefix]) -> Vec<Vec<PackPre
     expired.chunks(SHORT_AT_ONCE).flat_map(|some| some.chunks(size(some))).map(<[_]>::to_vec).collect()
 }
 
-/// Whether something unreadable might need any segment.
-pub(super) fn blocks_expiry(scan: &Scan) -> bool {
-    !scan.strays.is_empty() || scan.leases.iter().any(|found| !found.has_ended && found.content.is_err())
-}
-
 impl Repository {
     /// Lets prunes through this handle consult `advice`.
     pub fn with_prune_advice(mut self, advice: Arc<dyn PruneAdvice>) -> Repository {
@@ -88,7 +83,8 @@ impl Repository {
 
     /// The segments to delete. `scan` must be newer than `segments`, so that it shows the backup of each.
     pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan, packs: &Packs) -> Result<Expired> {
-        if blocks_expiry(scan) {
+        let leases = || scan.leases.iter().filter(|found| !found.has_ended);
+        if !scan.strays.is_empty() || leases().any(|found| found.content.is_err()) {
             return Ok(Expired::default());
         }
         let mut found = Expired::default();
@@ -99,8 +95,7 @@ impl Repository {
             return Ok(found);
         }
         let (health, holds) = (self.health().await?, self.holds().await?);
-        let leases =
-            || scan.leases.iter().filter(|found| !found.has_ended).filter_map(|found| found.content.as_ref().ok());
+        let leases = || leases().filter_map(|found| found.content.as_ref().ok());
         let base = |segment: &Segment, unreadable: &BTreeSet<SnapshotId>| {
             let id = &segment.head.snapshot;
             let has =

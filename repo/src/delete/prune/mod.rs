@@ -158,12 +158,7 @@ impl Repository {
         let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
         let (going, segments) = (BTreeSet::from_iter(&expired.segments), archive::batches(&archive, &expired.segments));
         let foreign_ends = self.foreign_ends(&archive);
-        // While nothing expires, the report says so once, instead of listing ever more segments.
-        let unlisted = if archive::blocks_expiry(&scan) {
-            Vec::new()
-        } else {
-            self.tally_stranded(&archive, &going, &scan, &mut kept).boxed().await?
-        };
+        let unlisted = self.tally_stranded(&archive, &going, &scan, &mut kept).boxed().await?;
         archive.readable.retain(|one| !going.contains(&one.head.id));
         archive.markers.retain(|id| !going.contains(id));
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);

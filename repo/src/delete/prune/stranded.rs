@@ -25,10 +25,15 @@ impl Repository {
         scan: &Scan,
         tally: &mut Tally,
     ) -> Result<Vec<String>> {
+        let live_leases = || scan.leases.iter().filter(|lease| lease.remaining_ms > 0);
+        // The collector reports these as problems. Nothing expires while they last, so ever more segments would be listed.
+        if !scan.strays.is_empty() || live_leases().any(|lease| lease.content.is_err()) {
+            return Ok(Vec::new());
+        }
         let has_snapshot = |segment: &Segment| {
             let id = &segment.head.snapshot;
             scan.snapshots.get(id).is_some_and(|objects| objects.keys().any(|object| object.kind == ObjectKind::Info))
-                || scan.leases.iter().any(|lease| !lease.has_ended && lease.writes(id))
+                || live_leases().any(|lease| lease.writes(id))
         };
         let (reachable, mut problems) = (segments.reachable(has_snapshot), Vec::new());
         let stranded =
