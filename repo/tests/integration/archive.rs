@@ -287,6 +287,25 @@ async fn prune_reports_each_segment_that_it_keeps_without_a_snapshot() {
 }
 
 #[tokio::test]
+async fn prune_reports_a_kept_segment_that_it_cannot_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, last) = write(dir.path()).await;
+    repository.remove_snapshot(&sample::id(), START, &|| Ok(())).await.unwrap();
+    let refusing = coffer_store::faulty::Faulty::new(store(dir.path()), |call| {
+        let is_segment = call.path.ends_with(&format!("/archive/{}", sample::PREFIX));
+        (call.operation == "list" && is_segment).then(|| coffer_stdx::Error::new(ErrorKind::Denied, "refused"))
+    });
+    let repository = Repository::open(Arc::new(refusing), &repository.info().name).await.unwrap();
+    let repository = repository.with_open_segments(vec![(head(sample::PREFIX, sample::id(), START), last)]);
+    let report = repository.prune(&Remover::default(), false).await.unwrap();
+    assert!(
+        matches!(&report.problems[..], [one] if one.contains("so it is kept") && one.ends_with("refused")),
+        "{report:?}"
+    );
+    assert_eq!(records(dir.path()).len(), 3);
+}
+
+#[tokio::test]
 async fn prune_is_not_silent_when_an_unreadable_lease_keeps_a_segment() {
     for (age_in_days, is_blocked) in [(0, true), (400, false)] {
         let dir = tempfile::tempdir().unwrap();

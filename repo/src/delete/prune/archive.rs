@@ -213,18 +213,29 @@ impl Repository {
             let may_be_open =
                 foreign_ends.contains(&id) && self.has_recent_record(id, &entries, self.store_time(clock).await?);
             let kept_for = lock.map(Reason::Locked).or(may_be_open.then_some(Reason::MayBeOpen));
-            let mut objects = Vec::new();
-            for entry in entries {
-                let Entry::Object(object) = entry else { continue };
-                if !is_litter(self.layout.below_root(&object.path)) {
-                    let reason = kept_for.clone().unwrap_or(Reason::Unreferenced);
-                    tally.add(self.layout.segment(id), reason, object.bytes);
-                }
-                objects.push(object.path);
-            }
+            let objects = self.tally_segment(id, entries, kept_for.as_ref().unwrap_or(&Reason::Unreferenced), tally);
             deletable.extend(kept_for.is_none().then_some(ListedSegment { id, objects }));
         }
         Ok(deletable)
+    }
+
+    /// Counts the objects in a segment's listing, and returns their paths.
+    pub(super) fn tally_segment(
+        &self,
+        id: PackPrefix,
+        entries: Vec<Entry>,
+        reason: &Reason,
+        tally: &mut Tally,
+    ) -> Vec<String> {
+        let mut paths = Vec::new();
+        for entry in entries {
+            let Entry::Object(object) = entry else { continue };
+            if !is_litter(self.layout.below_root(&object.path)) {
+                tally.add(self.layout.segment(id), reason.clone(), object.bytes);
+            }
+            paths.push(object.path);
+        }
+        paths
     }
 
     pub(super) async fn delete_segments(&self, segments: Vec<ListedSegment>, has_renames: bool) -> Result<()> {

@@ -58,8 +58,8 @@ impl fmt::Display for Reason {
             Reason::MayBeOpen => f.write_str("another cluster archived changes here within 7 days, and may add more. Prune from that cluster, or with \
                  cofferctl repository prune if it is gone"),
             Reason::Open => f.write_str(
-                "no snapshot leads to these archived changes, but their schedule may add more. Run the schedule \
-                 (resume it if it is paused) or drop it, then prune again",
+                "no snapshot leads to these archived changes, but their schedule may add more. Prune again \
+                 when its next backup and copy have finished (resume it if it is paused), or after dropping it",
             ),
             Reason::Stranded => f.write_str(
                 "no readable snapshot leads to these archived changes, but a running job or a repair may need them. \

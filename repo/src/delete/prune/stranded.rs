@@ -5,11 +5,9 @@ use super::report::{Reason, Tally};
 use crate::archive::segment::{Segment, Segments};
 use crate::delete::collector::Scan;
 use crate::format::layout::{ObjectKind, PackPrefix};
-use crate::format::stray::is_litter;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently_small, unless_transient};
 use coffer_stdx::Result;
-use coffer_store::Entry;
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
@@ -45,15 +43,9 @@ impl Repository {
             for (id, listed) in concurrently_small(some.to_vec(), list).await? {
                 let folder = self.layout.segment(id);
                 let reason = if self.open_segments.contains_key(&id) { Reason::Open } else { Reason::Stranded };
-                problems.extend(
-                    listed.as_ref().err().map(|error| format!("Cannot list '{folder}', so it is kept: {error}")),
-                );
-                for entry in listed.unwrap_or_default() {
-                    if let Entry::Object(object) = entry
-                        && !is_litter(self.layout.below_root(&object.path))
-                    {
-                        tally.add(folder.clone(), reason.clone(), object.bytes);
-                    }
+                match listed {
+                    Ok(entries) => _ = self.tally_segment(id, entries, &reason, tally),
+                    Err(error) => problems.push(format!("Cannot list '{folder}', so it is kept: {error}")),
                 }
             }
         }
