@@ -15,8 +15,7 @@ SMALL_LOAD_ROWS = 100
 # Lets a phase's trailing work end before the next one.
 PAUSE_S = 3
 LOADING, IDLE, SMALL_LOAD, BACKUP = "creating and loading", "an idle second", "one small load", "a full BACKUP"
-# The larger cluster takes so long to load that its first files may have left the kernel's caches.
-CACHED_BACKUP = "a second full BACKUP"
+SECOND_BACKUP = "a second full BACKUP"
 FIRST_RUN = "the schedule's first run"
 REPOSITORY = "manual"
 MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH = 1.2, 1.5
@@ -57,7 +56,7 @@ def measure(cluster: Cluster, count: int, args: argparse.Namespace) -> dict[str,
         for number in range(args.loads):
             tables[0].load(SMALL_LOAD_ROWS, partition=number % args.partitions)
         cluster.wait_for_archive()
-    with phase(CACHED_BACKUP):
+    with phase(SECOND_BACKUP):
         cluster.full_backup("again", REPOSITORY)
     cpu.announce(cluster, f"{size}, restoring and checking the first and the last table")
     for table in {tables[0], tables[-1]}:
