@@ -30,7 +30,7 @@ pub const MAX_ROWSETS: usize = 1_000;
 pub const COMPACTION_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum batches queued for a scan's reader.
 pub const SCAN_QUEUE: usize = 4;
-/// Maximum scans that read files concurrently; others wait.
+/// Maximum scans of each priority that read files concurrently; others wait.
 pub const SCANS: usize = 32;
 /// Maximum queued and running tasks, beyond which new ones are rejected. Also bounds the unsent results.
 pub const TASKS: usize = 4_096;

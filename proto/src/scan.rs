@@ -12,6 +12,9 @@ pub const CONDITION: &str = "coffer.condition";
 /// Scan schema metadata key: present if the ticket's `after_version` was applied.
 pub const AFTER_VERSION: &str = "coffer.after_version";
 
+/// A request header of `DoGet`: if present, the backend reads at a low priority. Backends before 0.4.0 ignore it.
+pub const BACKGROUND_HEADER: &str = "coffer-background";
+
 /// Formats version ranges as text: `2-7,8-8`.
 pub fn format_layout(ranges: &[(u64, u64)]) -> String {
     ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect::<Vec<_>>().join(",")

@@ -16,8 +16,9 @@ use arrow_flight::{
     PollInfo, PutResult, Result as ActionResult, SchemaResult, Ticket,
 };
 use coffer_proto::channel::MESSAGE_BYTES;
+use coffer_proto::scan::BACKGROUND_HEADER;
 use coffer_proto::{status, v1};
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, Result, background};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
@@ -42,31 +43,36 @@ pub struct ScanService {
     store: Arc<TabletStore>,
     metrics: Arc<Metrics>,
     permits: Arc<Semaphore>,
+    /// For scans of low priority, which may hold a permit for long on a busy host.
+    background_permits: Arc<Semaphore>,
     /// With its own permits, so that a slow repository delays no other scan.
     attached: Option<(Arc<dyn AttachedTablets>, Arc<Semaphore>)>,
 }
 
 impl ScanService {
     pub fn new(store: Arc<TabletStore>, metrics: Arc<Metrics>) -> ScanService {
-        ScanService { store, metrics, permits: Arc::new(Semaphore::new(SCANS)), attached: None }
+        let permits = || Arc::new(Semaphore::new(SCANS));
+        ScanService { store, metrics, permits: permits(), background_permits: permits(), attached: None }
     }
 
     pub(crate) fn with_attached(self, attached: Arc<dyn AttachedTablets>) -> ScanService {
         ScanService { attached: Some((attached, Arc::new(Semaphore::new(ATTACHED_SCANS)))), ..self }
     }
 
-    async fn scan(&self, wanted: Ticket) -> Result<BoxStream<'static, Result<FlightData, Status>>> {
-        let ticket = ticket(wanted.ticket)?;
+    async fn scan(&self, request: Request<Ticket>) -> Result<BoxStream<'static, Result<FlightData, Status>>> {
+        let is_background = request.metadata().contains_key(BACKGROUND_HEADER);
+        let ticket = ticket(request.into_inner().ticket)?;
         let (scan, permits) = match &self.attached {
             Some((attached, permits)) if ticket.attached_database != 0 => {
                 let tablet = attached.open(&ticket).await?;
                 (Scan::over(&ticket, |_, _| Ok(Some(tablet.clone())))?, permits)
             }
+            _ if is_background => (Scan::open(&self.store, &ticket)?, &self.background_permits),
             _ => (Scan::open(&self.store, &ticket)?, &self.permits),
         };
         self.metrics.scans.inc();
         let (schema, (batches, receiver)) = (scan.schema(), mpsc::channel(SCAN_QUEUE));
-        tokio::spawn(self.clone().pump(scan, Arc::clone(permits), batches));
+        tokio::spawn(self.clone().pump(scan, Arc::clone(permits), is_background, batches));
         let encoded = FlightDataEncoderBuilder::new()
             .with_schema(schema)
             .with_max_flight_data_size(MESSAGE_BYTES)
@@ -100,7 +106,7 @@ type Batches = mpsc::Sender<Result<RecordBatch, FlightError>>;
 impl ScanService {
     /// Read a few batches at a time and send them. A slow client holds neither a thread nor a permit, so scans that
     /// wait for each other at the frontend cannot deadlock here.
-    async fn pump(self, mut scan: Scan, permits: Arc<Semaphore>, batches: Batches) {
+    async fn pump(self, mut scan: Scan, permits: Arc<Semaphore>, is_background: bool, batches: Batches) {
         loop {
             // `acquire_owned` fails only on a closed semaphore, and this one is never closed.
             let Ok(place) = permits.clone().acquire_owned().await else { return };
@@ -108,7 +114,7 @@ impl ScanService {
                 let some: Vec<_> = std::iter::from_fn(|| scan.next_batch().transpose()).take(READ_AHEAD).collect();
                 Ok((scan, some))
             });
-            let read = read.await;
+            let read = if is_background { background::run(read).await } else { read.await };
             drop(place);
             let (back, some) = match read {
                 Ok(read) => read,
@@ -155,7 +161,7 @@ impl FlightService for ScanService {
     type ListActionsStream = BoxStream<'static, Result<ActionType, Status>>;
 
     async fn do_get(&self, request: Request<Ticket>) -> Result<Response<Self::DoGetStream>, Status> {
-        self.scan(request.into_inner()).await.map(Response::new).map_err(|error| status::to_status(&error))
+        self.scan(request).await.map(Response::new).map_err(|error| status::to_status(&error))
     }
 
     async fn handshake(

@@ -68,6 +68,11 @@ impl Engine {
         self.run(Request::new(caller, sql, now_ms())).await
     }
 
+    /// Like [`Engine::query`], but backends read the rows at the low priority of backups.
+    pub async fn query_in_background(&self, caller: &Caller, sql: &str) -> Result<QueryStream> {
+        self.run(Request { background: true, ..Request::new(caller, sql, now_ms()) }).await
+    }
+
     /// Like [`Engine::query`], for the source query of a statement that writes: `now()` returns `now_ms`, and a cast of
     /// an invalid value fails instead of giving NULL.
     pub async fn query_at(&self, caller: &Caller, sql: &str, now_ms: u64) -> Result<QueryStream> {

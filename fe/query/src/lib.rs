@@ -127,11 +127,20 @@ struct Request {
     strict: bool,
     /// Whether the WHERE condition is evaluated again on the selected rows.
     recheck: bool,
+    /// Whether backends read the rows at a low priority.
+    background: bool,
 }
 
 impl Request {
     fn new(caller: &Caller, sql: &str, now_ms: u64) -> Request {
-        Request { caller: caller.clone(), sql: sql.to_owned(), now_ms, strict: false, recheck: false }
+        Request {
+            caller: caller.clone(),
+            sql: sql.to_owned(),
+            now_ms,
+            strict: false,
+            recheck: false,
+            background: false,
+        }
     }
 }
 
@@ -222,8 +231,9 @@ impl Executor {
         let slots = ViewSlots::default();
         let system =
             system::System::new(listed, shared, caller.variables.get("time_zone").map_or("UTC", String::as_str));
-        let context =
-            self.context(state, request, Catalog::new(&pinned, system, &self.source, &self.statistics, &slots));
+        let background = request.background.then(|| self.source.in_background()).flatten();
+        let source = background.as_ref().unwrap_or(&self.source);
+        let context = self.context(state, request, Catalog::new(&pinned, system, source, &self.statistics, &slots));
         views::plan(&context, &slots, beneath).await?;
         let mut plan = plan_statement(&context, parsed.clone()).await;
         if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {

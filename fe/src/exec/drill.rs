@@ -16,7 +16,7 @@ pub(crate) fn query(meta: Meta, engine: Engine) -> Query {
 async fn numbers(meta: Meta, engine: Engine, sql: String) -> Result<Vec<u64>> {
     let account = meta.view(|state| state.users.get(ROOT).map(|root| root.ticket(ROOT)));
     let caller = Caller { who: Who { user: ROOT.to_owned(), host: String::new(), account }, ..Caller::default() };
-    let rows = engine.query(&caller, &sql).await?.into_rows().try_concat().await?;
+    let rows = engine.query_in_background(&caller, &sql).await?.into_rows().try_concat().await?;
     let number = |value| match value {
         Value::UInt(number) => Ok(number),
         Value::Int(number) => Ok(number.cast_unsigned()),

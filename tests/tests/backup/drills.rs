@@ -1,10 +1,13 @@
 //! Restore drills.
 
 use crate::copies::rot;
-use crate::incremental_support::{Database, Site, TIMEOUT, number};
+use crate::incremental_support::{Database, Site, TIMEOUT, files, number};
 use anyhow::{Context, Result, ensure};
 use coffer_tests::mysql::Row;
 use coffer_tests::{Outcome, eventually};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 
 const DRILL: &str = "VERIFY SNAPSHOT s ON d PROPERTIES ('mode' = 'restore')";
 
@@ -88,11 +91,7 @@ async fn a_drill_stays_hidden_and_cleans_up_after_a_cancel_and_a_crash() -> Outc
     let mut db = site.database("d").await?;
     db.load_and_back_up("s").await?;
     let data = &site.cluster.node("be-1").data;
-    let parquet = || {
-        crate::incremental_support::files(data)
-            .into_iter()
-            .filter(|path| path.extension().is_some_and(|end| end == "parquet"))
-    };
+    let parquet = || files(data).into_iter().filter(|path| path.extension().is_some_and(|end| end == "parquet"));
     let before: Vec<_> = parquet().collect();
     site.pause_at("COMPARING")?;
     db.run(DRILL).await?;
@@ -143,4 +142,55 @@ async fn drills_rotate_through_partitions_within_their_space_limit() -> Outcome 
         Ok(())
     })
     .await
+}
+
+/// Counts the bytes that a process's threads of low priority read from files. It remembers threads that have ended.
+struct BackgroundReads {
+    pid: u32,
+    by_thread: BTreeMap<PathBuf, u64>,
+}
+
+impl BackgroundReads {
+    fn total(&mut self) -> Result<u64> {
+        for thread in std::fs::read_dir(format!("/proc/{}/task", self.pid))?.flatten() {
+            let read = |name| std::fs::read_to_string(thread.path().join(name));
+            if let (Ok("background\n"), Ok(io)) = (read("comm").as_deref(), read("io")) {
+                let bytes = io.lines().find_map(|line| line.strip_prefix("rchar: ")).context("no rchar")?;
+                self.by_thread.insert(thread.path(), bytes.parse()?);
+            }
+        }
+        Ok(self.by_thread.values().sum())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_reads_rows_at_a_low_priority_and_a_query_does_not() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load_and_back_up("s").await?;
+    let backend = site.cluster.node("be-1");
+    let mut reads = BackgroundReads { pid: backend.pid().context("the backend is down")?, by_thread: BTreeMap::new() };
+    let stored = files(&backend.data).into_iter().filter(|path| path.extension().is_some_and(|end| end == "parquet"));
+    // The backup's hard links may still exist.
+    let sizes =
+        BTreeMap::from_iter(stored.filter_map(|path| path.metadata().ok()).map(|file| (file.ino(), file.len())));
+    let table_bytes: u64 = sizes.values().sum();
+    site.pause_at("COMPARING")?;
+    db.run(DRILL).await?;
+    wait_for_hidden_tables(&db, 1).await?;
+    let before = reads.total()?;
+    assert_eq!(db.sql().query("SELECT * FROM d.t").await?.len(), 40);
+    assert!(reads.total()? - before < table_bytes / 2);
+    site.resume()?;
+    eventually("the live and the restored table are read at a low priority", TIMEOUT, || {
+        let total = reads.total();
+        async move {
+            let bytes = total? - before;
+            ensure!(bytes >= 2 * table_bytes, "read {bytes} bytes, and the table has {table_bytes}");
+            Ok(())
+        }
+    })
+    .await?;
+    assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "40", "40"]);
+    Ok(())
 }

@@ -10,6 +10,7 @@ use coffer_fe_cluster::links::RELAY_TO;
 use coffer_proto::channel::{Channels, MAX_MESSAGE_BYTES, connect_scans};
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_proto::links;
+use coffer_proto::scan::BACKGROUND_HEADER;
 use coffer_proto::status::{from_status, is_transport, is_unsent};
 use coffer_proto::v1::{ScanFacts, ScanTicket};
 use coffer_stdx::net::names;
@@ -24,6 +25,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -51,6 +53,11 @@ pub(crate) trait Source: fmt::Debug + Send + Sync {
     async fn facts(&self, address: &str, ticket: ScanTicket) -> Result<ScanFacts>;
 
     async fn open(&self, address: &str, ticket: ScanTicket) -> Result<Batches>;
+
+    /// The same source with scans of low priority, or `None` if it has no priorities.
+    fn in_background(&self) -> Option<Arc<dyn Source>> {
+        None
+    }
 
     /// Completes with an error once the link to a backend is bad.
     async fn until_cut_off(&self, _address: &str) -> Error {
@@ -157,9 +164,11 @@ impl Health for RelayedReports {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Flight {
     health: Arc<dyn Health>,
-    channels: Channels,
+    channels: Arc<Channels>,
+    is_background: bool,
 }
 
 impl fmt::Debug for Flight {
@@ -170,7 +179,7 @@ impl fmt::Debug for Flight {
 
 impl Flight {
     pub(crate) fn new(health: Arc<dyn Health>) -> Flight {
-        Flight { health, channels: Channels::new(connect_scans, MAX_CHANNELS) }
+        Flight { health, channels: Arc::new(Channels::new(connect_scans, MAX_CHANNELS)), is_background: false }
     }
 
     /// The backend at `address` itself or, if the link to it is bad, a frontend that relays.
@@ -188,6 +197,9 @@ impl Flight {
     ) -> Result<T> {
         let through = |hop: &str| {
             let mut request = Request::new(message.clone());
+            if self.is_background {
+                request.metadata_mut().insert(BACKGROUND_HEADER, MetadataValue::from_static("1"));
+            }
             if hop != address
                 && let Ok(backend) = address.parse()
             {
@@ -246,6 +258,10 @@ impl Source for Flight {
         let messages = messages.map_err(|status| arrow_flight::error::FlightError::Tonic(Box::new(status)));
         let batches = FlightRecordBatchStream::new_from_flight_data(messages);
         Ok(batches.map_err(move |error| from_flight(&error, &peer)).boxed())
+    }
+
+    fn in_background(&self) -> Option<Arc<dyn Source>> {
+        Some(Arc::new(Flight { is_background: true, ..self.clone() }))
     }
 
     async fn until_cut_off(&self, address: &str) -> Error {
