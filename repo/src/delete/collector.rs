@@ -54,7 +54,8 @@ pub(crate) struct Unreadable {
     pub(crate) error: Error,
     /// Whether the unreadable item could reference any pack, so that all packs must be kept.
     pub(crate) covers_all: bool,
-    is_stray: bool,
+    /// What to do, with the punctuation that joins it to the error. Empty if the error says it.
+    advice: &'static str,
 }
 
 pub(crate) struct Collector<'a> {
@@ -199,7 +200,7 @@ impl<'a> Collector<'a> {
     pub(crate) async fn mark(&mut self, scan: &Scan, garbage: &mut Garbage) -> Result<()> {
         for stray in &scan.strays {
             garbage.keep_all_packs();
-            let unreadable = Unreadable { error: Error::invalid(&*stray.problem), covers_all: true, is_stray: true };
+            let unreadable = Unreadable { error: Error::invalid(&*stray.problem), covers_all: true, advice: "" };
             self.unreadable.insert(format!("'{}'", stray.path), unreadable);
         }
         let mut infos = scan.infos();
@@ -299,7 +300,13 @@ impl<'a> Collector<'a> {
                         leased.insert(snapshot);
                     }
                 }
-                Err(error) => self.keep_for_unreadable(format!("lease '{}'", found.path), error.clone(), None, garbage),
+                Err(error) => {
+                    garbage.keep_all_packs();
+                    let advice =
+                        ". Make the file readable, or delete it while no cluster runs a job on this repository";
+                    let unreadable = Unreadable { error: error.clone(), covers_all: true, advice };
+                    self.unreadable.insert(format!("lease '{}'", found.path), unreadable);
+                }
             }
         }
         for snapshot in leased {
@@ -339,14 +346,14 @@ impl<'a> Collector<'a> {
             Some(jobs) => jobs.iter().for_each(|job| garbage.keep_packs_of(job)),
             None => garbage.keep_all_packs(),
         }
-        self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none(), is_stray: false });
+        let advice = ". Make it readable or drop it";
+        self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none(), advice });
     }
 
     /// Messages about packs that were kept because some references were unreadable.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let explain = |(subject, Unreadable { error, covers_all, is_stray }): (&String, &Unreadable)| {
+        let explain = |(subject, Unreadable { error, covers_all, advice }): (&String, &Unreadable)| {
             let kept = if *covers_all { "all packs were kept" } else { "the packs that it may use were kept" };
-            let advice = if *is_stray { "" } else { ". Make it readable or drop it" };
             format!("Cannot read the references of {subject}, so {kept}: {error}{advice}, then run PRUNE REPOSITORY")
         };
         let full = self.kept_for_lack_of_space.then(|| {
