@@ -4,7 +4,7 @@ use crate::copies::rot;
 use crate::incremental_support::{Database, Site, TIMEOUT, files, number};
 use anyhow::{Context, Result, ensure};
 use coffer_tests::mysql::Row;
-use coffer_tests::{Outcome, eventually};
+use coffer_tests::{Cluster, Outcome, eventually};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -192,5 +192,30 @@ async fn a_drill_reads_rows_at_a_low_priority_and_a_query_does_not() -> Outcome 
     })
     .await?;
     assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "40", "40"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(2).brokers(0)).await?;
+    let db = site.database("d").await?;
+    db.run("CREATE TABLE single (k INT) DISTRIBUTED BY HASH(k) BUCKETS 4 PROPERTIES ('replication_num' = '1')").await?;
+    db.run("INSERT INTO single VALUES (1), (2), (3), (4), (5), (6), (7), (8)").await?;
+    db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
+    site.cluster.node("be-2").kill();
+    eventually("the backend counts as dead", TIMEOUT, || async {
+        ensure!(db.sql().query("SHOW BACKENDS").await?.iter().any(|row| row.get("Alive") == "false"));
+        Ok(())
+    })
+    .await?;
+    db.run(DRILL).await?;
+    eventually("the drill has tried the live table", TIMEOUT, || async {
+        let has_ended = db.sql().query("SHOW VERIFY").await?[0].get("State") == "FINISHED";
+        ensure!(has_ended || site.cluster.frontend().log_tail().contains("a drill's query failed"));
+        Ok(())
+    })
+    .await?;
+    site.cluster.node("be-2").start()?;
+    assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "8", "8"]);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Reads every row of a restored partition, and compares it with the live one at the version that was backed up.
 
 use super::batch::Part;
+use super::reader::Reader;
 use crate::context::Context;
 use crate::schedule::statement::identifier;
 use coffer_fe_meta::catalog::drill::database_of;
@@ -10,11 +11,6 @@ use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
 use coffer_repo::SnapshotInfo;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Aggregate, Column, ColumnType, Schema};
-use futures::future::BoxFuture;
-use std::sync::Arc;
-
-/// Runs a query with all privileges, and returns its one row of whole numbers.
-pub type Query = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Vec<u64>>> + Send + Sync>;
 
 const CHANGED: &str = "the live table changed during the drill";
 
@@ -42,7 +38,7 @@ struct Live {
 
 pub(super) async fn compare(
     context: &Context,
-    query: &Query,
+    reader: &mut Reader,
     job: &VerifyJob,
     info: &SnapshotInfo,
     part: Part<'_>,
@@ -63,11 +59,11 @@ pub(super) async fn compare(
     from.extend(
         (!table.partition_columns.is_empty()).then(|| format!(" PARTITION ({})", identifier(&part.partition.name))),
     );
-    let restored = query(select(&[&restored_names, &except], &from)).await?;
+    let restored = reader.query(select(&[&restored_names, &except], &from)).await?;
     let rows = *restored.first().ok_or_else(|| Error::bug("a count returned nothing"))?;
     let verdict = match &live {
         Err(reason) => Verdict::Skipped(reason, None),
-        Ok(found) => match query(select(&[&live_names], &found.from)).await {
+        Ok(found) => match reader.query(select(&[&live_names], &found.from)).await {
             // The query found the table by name, so it may have read another one.
             _ if find() != live => Verdict::Skipped(CHANGED, None),
             Err(error) => Verdict::Skipped("the live table could not be read at that version", Some(error)),

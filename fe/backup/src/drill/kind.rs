@@ -1,8 +1,9 @@
 //! A drill as a kind of job, and its one task.
 
 use super::batch::{self, Part};
-use super::compare::{Compared, Query, Verdict, compare};
+use super::compare::{Compared, Verdict, compare};
 use super::hidden;
+use super::reader::{Query, Reader};
 use crate::context::Context;
 use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
@@ -232,13 +233,14 @@ impl Runner<'_> {
         }
         self.drill.restore_ms += begun.elapsed().as_millis() as u64;
         failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("COMPARING")).await;
+        let mut reader = Reader::new(&self.shared.query);
         for part in batch {
             self.drill.bytes += part.bytes;
             if part.partition.visible_version == FIRST_VERSION {
                 continue;
             }
             let name = format!("{}.{}", info.database, part.name());
-            match compare(self.context, &self.shared.query, self.job, info, *part).await {
+            match compare(self.context, &mut reader, self.job, info, *part).await {
                 Ok(compared) => self.count(name, part.partition.id, compared),
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));

@@ -5,7 +5,8 @@ mod batch;
 mod compare;
 pub(crate) mod hidden;
 pub(crate) mod kind;
+mod reader;
 pub(crate) mod scheduled;
 
 pub use crate::compat::in_drill::*;
-pub use compare::Query;
+pub use reader::Query;
