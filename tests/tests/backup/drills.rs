@@ -195,9 +195,8 @@ async fn a_drill_reads_rows_at_a_low_priority_and_a_query_does_not() -> Outcome 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> Outcome {
-    let site = Site::start(Cluster::builder().backends(2).brokers(0)).await?;
+/// A database with snapshot `s`, some of whose tablets have their only replica on the dead `be-2`.
+async fn half_unreachable(site: &Site) -> Result<Database<'_>> {
     let db = site.database("d").await?;
     db.run("CREATE TABLE single (k INT) DISTRIBUTED BY HASH(k) BUCKETS 4 PROPERTIES ('replication_num' = '1')").await?;
     db.run("INSERT INTO single VALUES (1), (2), (3), (4), (5), (6), (7), (8)").await?;
@@ -208,6 +207,13 @@ async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> O
         Ok(())
     })
     .await?;
+    Ok(db)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(2).brokers(0)).await?;
+    let db = half_unreachable(&site).await?;
     db.run(DRILL).await?;
     eventually("the drill has tried the live table", TIMEOUT, || async {
         let has_ended = db.sql().query("SHOW VERIFY").await?[0].get("State") == "FINISHED";
@@ -218,4 +224,14 @@ async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> O
     site.cluster.node("be-2").start()?;
     assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "8", "8"]);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_does_not_pass_while_the_live_table_is_unreachable() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(2).brokers(0).timeout_ms("COFFER_STALL_AFTER_MS", 500)).await?;
+    let db = half_unreachable(&site).await?;
+    let job = drill(&db, DRILL).await?;
+    assert!(job.get("State") == "CANCELLED" && job.get("Status").contains("live table is unavailable"), "{job:?}");
+    assert_ne!(db.protection().await?.get("DrillStatus"), "OK");
+    wait_for_hidden_tables(&db, 0).await
 }

@@ -15,6 +15,7 @@ use crate::job_kind::JobKind;
 use crate::restore::submit::{choose, sizes};
 use async_trait::async_trait;
 use coffer_fe_cluster::repositories::within;
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::drill::{Drill, job_of};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
@@ -28,6 +29,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Without a space limit, a drill uses the backends' free space divided by this.
@@ -233,7 +235,7 @@ impl Runner<'_> {
         }
         self.drill.restore_ms += begun.elapsed().as_millis() as u64;
         failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("COMPARING")).await;
-        let mut reader = Reader::new(&self.shared.query);
+        let mut reader = Reader::new(&self.shared.query, Duration::from_millis(Timeouts::current().stall_ms));
         for part in batch {
             self.drill.bytes += part.bytes;
             if part.partition.visible_version == FIRST_VERSION {
@@ -245,7 +247,7 @@ impl Runner<'_> {
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));
                 }
-                Err(error) => return Err(error.while_doing(&format!("read the restored partition {name}"))),
+                Err(error) => return Err(error.while_doing(&format!("check the restored partition {name}"))),
             }
         }
         Ok(())
