@@ -200,6 +200,9 @@ async fn half_unreachable(site: &Site) -> Result<Database<'_>> {
     let db = site.database("d").await?;
     db.run("CREATE TABLE single (k INT) DISTRIBUTED BY HASH(k) BUCKETS 4 PROPERTIES ('replication_num' = '1')").await?;
     db.run("INSERT INTO single VALUES (1), (2), (3), (4), (5), (6), (7), (8)").await?;
+    db.create_table("replicated", "DUPLICATE").await?;
+    db.run("INSERT INTO replicated VALUES (1, 1, 1, 1)").await?;
+    db.run("ALTER TABLE replicated ADD COLUMN e INT DEFAULT '707'").await?;
     db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
     site.cluster.node("be-2").kill();
     eventually("the backend counts as dead", TIMEOUT, || async {
@@ -222,7 +225,7 @@ async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> O
     })
     .await?;
     site.cluster.node("be-2").start()?;
-    assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "8", "8"]);
+    assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "9", "9"]);
     Ok(())
 }
 
@@ -232,6 +235,11 @@ async fn a_drill_does_not_pass_while_the_live_table_is_unreachable() -> Outcome 
     let db = half_unreachable(&site).await?;
     let job = drill(&db, DRILL).await?;
     assert!(job.get("State") == "CANCELLED" && job.get("Status").contains("live table is unavailable"), "{job:?}");
-    assert_ne!(db.protection().await?.get("DrillStatus"), "OK");
+    assert_eq!(db.protection().await?.get("LastPassedDrill"), "");
+
+    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
+    forge(&db, "__info_", &old, &new)?;
+    let job = drill(&db, DRILL).await?;
+    assert!(job.get("Status").starts_with("[CORRUPT"), "the outage hides another table's wrong values: {job:?}");
     wait_for_hidden_tables(&db, 0).await
 }

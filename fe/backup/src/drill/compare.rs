@@ -3,7 +3,6 @@
 use super::batch::Part;
 use super::reader::Reader;
 use crate::context::Context;
-use crate::job::retry_policy::is_transient;
 use crate::schedule::statement::identifier;
 use coffer_fe_meta::catalog::drill::database_of;
 use coffer_fe_meta::catalog::verify::VerifyJob;
@@ -67,11 +66,6 @@ pub(super) async fn compare(
         Ok(found) => match reader.query(select(&[&live_names], &found.from)).await {
             // The query found the table by name, so it may have read another one.
             _ if find() != live => Verdict::Skipped(CHANGED, None),
-            Err(error) if is_transient(error.kind()) => {
-                return Err(Error::unavailable(format!(
-                    "its rows were read, but the live table is unavailable for the comparison: {error}. Check SHOW BACKENDS"
-                )));
-            }
             Err(error) => Verdict::Skipped("the live table could not be read at that version", Some(error)),
             Ok(expected) if expected.first() != Some(&rows) => Verdict::Different(format!(
                 "it restored {rows} rows, and the table had {}",

@@ -9,6 +9,7 @@ use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::common::{WHOLE_JOB, plan_whole_job};
 use crate::job::failpoint;
+use crate::job::retry_policy::is_transient;
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, gone};
 use crate::job_kind::JobKind;
@@ -236,6 +237,7 @@ impl Runner<'_> {
         self.drill.restore_ms += begun.elapsed().as_millis() as u64;
         failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("COMPARING")).await;
         let mut reader = Reader::new(&self.shared.query, Duration::from_millis(Timeouts::current().stall_ms));
+        let mut outage = None;
         for part in batch {
             self.drill.bytes += part.bytes;
             if part.partition.visible_version == FIRST_VERSION {
@@ -243,14 +245,24 @@ impl Runner<'_> {
             }
             let name = format!("{}.{}", info.database, part.name());
             match compare(self.context, &mut reader, self.job, info, *part).await {
-                Ok(compared) => self.count(name, part.partition.id, compared),
+                Ok(compared) => {
+                    if let Verdict::Skipped(_, Some(error)) = &compared.verdict
+                        && is_transient(error.kind())
+                    {
+                        outage = Some(Error::unavailable(format!(
+                            "Cannot compare partition {name}, because the live table is unavailable: {error}. Check SHOW BACKENDS."
+                        )));
+                    }
+                    self.count(name, part.partition.id, compared);
+                }
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));
                 }
-                Err(error) => return Err(error.while_doing(&format!("check the restored partition {name}"))),
+                Err(error) => return Err(error.while_doing(&format!("read the restored partition {name}"))),
             }
         }
-        Ok(())
+        // An outage must not let the drill pass, nor discard the wrong rows that it has found in other partitions.
+        outage.filter(|_| self.drill.faults == 0).map_or(Ok(()), Err)
     }
 
     fn count(&mut self, name: String, partition: u64, Compared { rows, verdict }: Compared) {
