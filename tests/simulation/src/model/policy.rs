@@ -121,7 +121,7 @@ impl Schedule {
     }
 
     /// Whether `keep` selects a snapshot, given the dates of the later ones in its series.
-    pub(crate) fn keeps(&self, keep: &Keep, dated_ms: u64, later: &[u64]) -> bool {
+    pub(crate) fn keeps(&self, keep: &Keep, taken_ms: u64, later: &[u64]) -> bool {
         let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(self.zone_hours));
         let period = |format: &str, ms: u64| {
             let time = jiff::Timestamp::from_millisecond(ms.cast_signed()).expect("a date");
@@ -131,7 +131,7 @@ impl Schedule {
             None => (later.len() as u64) < *count,
             Some(format) => {
                 let periods: BTreeSet<String> = later.iter().map(|ms| period(format, *ms)).collect();
-                (periods.len() as u64) < *count && !periods.contains(&period(format, dated_ms))
+                (periods.len() as u64) < *count && !periods.contains(&period(format, taken_ms))
             }
         };
         later.is_empty() || *keep == Keep::default() || RULES.iter().zip(keep).any(selects)

@@ -110,13 +110,13 @@ impl Model {
         });
         let contents = |one: &Snapshot| self.contents_of(&one.label).unwrap_or_default();
         let is_ahead = |one: &Snapshot| one.dated_ms > one.written_ms + FAR_AHEAD_MS;
-        let dates: Vec<u64> = later.iter().filter(|other| !is_ahead(other)).map(|other| other.dated_ms).collect();
+        let dates: Vec<u64> = later.iter().filter(|other| !is_ahead(other)).map(|other| other.info.taken_ms).collect();
         let policies = schedule.policies.iter().filter(|policy| policy.sent_ms <= at_ms && lingers(policy.replaced_ms));
         let keeps: Vec<Keep> = policies.map(|policy| schedule.keep_in(snapshot.repository, policy)).collect();
         let by_count = |keep: &Keep| *keep == Keep::default() || (later.len() as u64) < keep[0].max(1);
         let dates_are_right = !self.dates_may_mislead && !is_ahead(snapshot);
         let watches_losses = schedule.policies.iter().all(Policy::keeps_after_loss) && !schedule.was_rolled_back;
-        if keeps.iter().all(|keep| schedule.keeps(keep, snapshot.dated_ms, &dates)) {
+        if keeps.iter().all(|keep| schedule.keeps(keep, snapshot.info.taken_ms, &dates)) {
             return Some(match dates_are_right || keeps.iter().all(by_count) {
                 true => Removal::Forbidden("its policy keeps it"),
                 false => Removal::Excused("a snapshot has expired early under a wrong clock"),

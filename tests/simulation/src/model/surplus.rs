@@ -131,9 +131,9 @@ impl<'a> Series<'a> {
             let mut later = Vec::from_iter(self.owned[at + 1..].iter().filter(|one| model.damage_of(one, 0).is_none()));
             // Nor does one that was copied back after the last run, because no pass follows that.
             later.retain(|one| one.repository != schedule.repository || one.written_ms <= self.since_ms());
-            let dates: Vec<u64> = later.iter().map(|one| one.dated_ms).collect();
+            let dates: Vec<u64> = later.iter().map(|one| one.info.taken_ms).collect();
             let selects =
-                |policy| schedule.keeps(&schedule.keep_in(snapshot.repository, policy), snapshot.dated_ms, &dates);
+                |policy| schedule.keeps(&schedule.keep_in(snapshot.repository, policy), snapshot.info.taken_ms, &dates);
             let contents = |one: &Snapshot| model.contents_of(&one.label).unwrap_or_default();
             !schedule.policies_since(self.idle_ms).any(selects)
                 && (!contents(snapshot).iter().any(has_rows)
