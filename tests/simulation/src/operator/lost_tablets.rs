@@ -59,7 +59,7 @@ impl Operator<'_> {
             expected.clone_from(&present);
         }
         self.insist("SET GLOBAL rebuild_lost_tablets = false").await?;
-        self.erase_replicas(&saved.name, &table).await?;
+        self.erase_replicas(&saved.name, &table, !present.is_empty()).await?;
         self.until("health reports the lost tablets", async || {
             let is_silent = |row: &Row| row["DbName"] == saved.name && !row["Cause"].contains("DAMAGED");
             Ok(self
@@ -81,12 +81,13 @@ impl Operator<'_> {
         Ok(Some(Loss { repository, database, is_exact: expected == present, table, expected }))
     }
 
-    async fn erase_replicas(&self, database: &str, table: &str) -> Result<()> {
+    async fn erase_replicas(&self, database: &str, table: &str, has_rows: bool) -> Result<()> {
         let replicas = self.sql.rows(&format!("ADMIN SHOW REPLICA STATUS FROM {database}.{table}")).await?;
         trace::note(format_args!("{database}.{table} loses all its replicas"));
         self.model().has_lost_tablets = true;
         self.cluster.of(Role::Backend).for_each(Node::crash);
-        if self.random.percent(50) {
+        // A table that was never loaded can be read without any backend.
+        if self.random.percent(50) && has_rows {
             self.world.skip(NOTICE_MS - 1_000);
             events::sleep(1_000).await;
             let rows = self.retry("health is shown", async || self.health().await).await?;
