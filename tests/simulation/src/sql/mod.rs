@@ -20,6 +20,7 @@ const ANSWER_MS: u64 = 600_000;
 /// The server closes a connection that is idle for hours.
 const MAX_IDLE_MS: u64 = 3_600_000;
 const SYNTAX_ERROR: u16 = 1064;
+const IDLE_TOO_LONG: u16 = 4031;
 
 /// What errors say when a process, a link or the storage has failed.
 const OUTAGES: &[&str] = &[
@@ -122,7 +123,14 @@ impl Client {
             _ => self.connect().await?,
         };
         let sent_ms = events::now();
-        let answer = protocol::query(&mut socket, statement).await?;
+        let answer = match protocol::query(&mut socket, statement).await {
+            // Days were skipped while the statement was on its way, so the server has not read it.
+            Err(failed) if failed.number == IDLE_TOO_LONG && events::now() - sent_ms >= MAX_IDLE_MS => {
+                socket = self.connect().await?;
+                protocol::query(&mut socket, statement).await?
+            }
+            answer => answer?,
+        };
         self.connection.set(Some((socket, sent_ms)));
         Ok(answer)
     }
