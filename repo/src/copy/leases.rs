@@ -3,7 +3,7 @@
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::protect::lease::Lease;
 use crate::repository::Repository;
-use crate::repository::objects::concurrently;
+use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::lock::Mutex;
@@ -28,10 +28,27 @@ pub struct Leases {
 struct Held {
     source: Option<Vec<SnapshotId>>,
     target: Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>,
-    /// Whether `target` names such a snapshot.
+    /// Whether `target` names a snapshot that was staged but not published.
     has_unfinished: bool,
     /// The snapshots that the last round has confirmed.
     finished: Vec<SnapshotId>,
+}
+
+impl Held {
+    /// The leased snapshots, apart from `except`, that are staged in the target but not published. Without a lease, they
+    /// would look as if they had lost their info.
+    async fn unfinished(&self, target: &Repository, except: &[SnapshotId]) -> Result<Vec<SnapshotId>> {
+        let look = |id: SnapshotId| {
+            async move {
+                let objects = target.objects_of(&id).await?;
+                Ok((!objects.is_empty() && objects.iter().all(|one| one.kind != ObjectKind::Info)).then_some(id))
+            }
+            .boxed()
+        };
+        let leased = self.target.iter().flat_map(|(snapshots, _)| snapshots);
+        let open = Vec::from_iter(leased.filter(|id| !except.contains(id) && !self.finished.contains(id)).cloned());
+        Ok(concurrently(open, look).await?.into_iter().flatten().take(MAX_UNFINISHED).collect())
+    }
 }
 
 impl Leases {
@@ -68,24 +85,9 @@ impl Leases {
         prefixes: BTreeSet<PackPrefix>,
     ) -> Result<()> {
         let mut held = self.held.lock().await;
-        // Without a lease, a snapshot that was staged but not published would look as if it had lost its info.
-        let (earlier, earlier_prefixes) = held.target.clone().unwrap_or_default();
-        let finished = std::mem::take(&mut held.finished);
-        let look = |id: SnapshotId| {
-            async move {
-                let objects = target.objects_of(&id).await?;
-                Ok((!objects.is_empty() && objects.iter().all(|one| one.kind != ObjectKind::Info)).then_some(id))
-            }
-            .boxed()
-        };
-        let found = concurrently(
-            earlier.into_iter().filter(|id| !snapshots.contains(id) && !finished.contains(id)).collect(),
-            look,
-        )
-        .await?;
-        let unfinished = Vec::from_iter(found.into_iter().flatten().take(MAX_UNFINISHED));
-        held.has_unfinished = !unfinished.is_empty();
-        let kept = if unfinished.is_empty() { BTreeSet::new() } else { earlier_prefixes };
+        let unfinished = held.unfinished(target, &snapshots).await?;
+        held.finished.clear();
+        let kept = held.target.take().filter(|_| !unfinished.is_empty()).unwrap_or_default().1;
         held.target =
             Some(([snapshots, unfinished].concat(), prefixes.into_iter().chain(kept).take(MAX_PREFIXES).collect()));
         self.write_target(target, &held, self.duration_ms).await?;
@@ -98,6 +100,22 @@ impl Leases {
 
     pub(super) async fn note_finished(&self, snapshots: Vec<SnapshotId>) {
         self.held.lock().await.finished = snapshots;
+    }
+
+    /// Learns what an earlier leader has staged for this copy, so that its lease is not simply overwritten or deleted.
+    pub(super) async fn inherit(&self, target: &Repository) -> Result<()> {
+        let mut held = self.held.lock().await;
+        if held.target.is_none() {
+            held.target = unless_transient(target.copy_lease(&self.names[1]).await)?.unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Finds out, after the last round, whether the lease in the target must outlast the copy.
+    pub(super) async fn note_unfinished(&self, target: &Repository) -> Result<()> {
+        let mut held = self.held.lock().await;
+        held.has_unfinished = !held.unfinished(target, &[]).await?.is_empty();
+        Ok(())
     }
 
     /// Takes over the leases that another process has written for this copy.

@@ -185,6 +185,7 @@ impl<'a> Copier<'a> {
 
     async fn copy(self, mut queue: Queue, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
         let (Copier { source, target, .. }, mut entries) = (self, Vec::new());
+        leases.inherit(target).boxed().await?;
         while !queue.is_empty() {
             let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).map(|(id, _)| id.clone()).collect();
             leases.take_source(source, next.clone()).await;
@@ -217,6 +218,7 @@ impl<'a> Copier<'a> {
                 }
             }
         }
+        leases.note_unfinished(target).boxed().await?;
         Ok(entries)
     }
 

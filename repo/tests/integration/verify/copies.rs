@@ -224,6 +224,14 @@ async fn a_prune_records_the_snapshots_that_lack_a_pack() {
 
 #[tokio::test]
 async fn what_an_interrupted_attempt_has_staged_is_no_damage_if_the_next_one_skips_that_snapshot() {
+    for next_label in ["s2", "dropped"] {
+        for is_new_process in [false, true] {
+            skip_a_staged_snapshot(next_label, is_new_process).await;
+        }
+    }
+}
+
+async fn skip_a_staged_snapshot(next_label: &str, is_new_process: bool) {
     let fixture = Fixture::new(false).await;
     let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
     let store = coffer_store::faulty::Faulty::new(store_of(&Default::default()).await, |call| {
@@ -231,13 +239,13 @@ async fn what_an_interrupted_attempt_has_staged_is_no_damage_if_the_next_one_ski
     });
     let target = Repository::create(Arc::new(store), "target", 1).await.unwrap().0;
     let mover = LocalMover::new(source.clone(), target.clone(), std::env::temp_dir(), |_| ());
-    let leases = Leases::new("1", String::new(), 60_000, true);
-    for (label, works) in [("s0", false), ("s2", true)] {
-        let copied = Copier::new(&source, &target, Some(&[label.to_owned()])).run_once(&mover, &leases).await;
-        assert_eq!(copied.is_ok(), works);
-    }
+    let new_leases = || Leases::new("1", String::new(), 60_000, true);
+    let leases = new_leases();
+    Copier::new(&source, &target, Some(&["s0".to_owned()])).run_once(&mover, &leases).await.unwrap_err();
+    let leases = if is_new_process { new_leases() } else { leases };
+    Copier::new(&source, &target, Some(&[next_label.to_owned()])).run_once(&mover, &leases).await.unwrap();
     leases.release(&source, &target, true).await.unwrap();
-    assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, []);
+    assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{next_label}, {is_new_process}");
     target.prune(&Default::default(), false).await.unwrap();
-    assert_eq!(target.snapshots().await.unwrap().len(), 1);
+    assert_eq!(target.snapshots().await.unwrap().len(), usize::from(next_label == "s2"));
 }
