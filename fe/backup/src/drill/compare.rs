@@ -3,13 +3,14 @@
 use super::batch::Part;
 use super::reader::Reader;
 use crate::context::Context;
+use crate::job::retry_policy::is_transient;
 use crate::schedule::statement::identifier;
 use coffer_fe_meta::catalog::drill::database_of;
 use coffer_fe_meta::catalog::verify::VerifyJob;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
 use coffer_repo::SnapshotInfo;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_table::{Aggregate, Column, ColumnType, Schema};
 
 const CHANGED: &str = "the live table changed during the drill";
@@ -27,6 +28,21 @@ pub(super) enum Verdict {
     Different(String),
     /// The reason, and the error behind it.
     Skipped(&'static str, Option<Error>),
+}
+
+impl Verdict {
+    /// The error that keeps a drill from passing. A partition may be left out only if its live rows no longer exist, because
+    /// every replica has merged that version away, or is lost or damaged.
+    pub(super) fn obstacle(&self, partition: &str) -> Option<Error> {
+        let Verdict::Skipped(_, Some(error)) = self else { return None };
+        match error.kind() {
+            ErrorKind::Conflict | ErrorKind::NotFound | ErrorKind::Corrupt => None,
+            kind if is_transient(kind) => Some(Error::unavailable(format!(
+                "Cannot compare partition {partition}, because the live table is unavailable: {error}. Check SHOW BACKENDS."
+            ))),
+            _ => Some(error.clone().while_doing(&format!("read the live partition {partition}"))),
+        }
+    }
 }
 
 /// How to read the live counterpart of a partition.
@@ -104,7 +120,8 @@ fn live(state: &State, repository: RepositoryId, info: &SnapshotInfo, part: Part
     }
     let gone = "the live partition was dropped or replaced";
     let (database, table) = state.table_by_id(db, TableId(part.table.id)).ok_or(gone)?;
-    let partition = table.partitions.get(&PartitionId(part.partition.id)).ok_or(gone)?;
+    let partition = table.partitions.get(&PartitionId(part.partition.id));
+    let partition = partition.filter(|live| live.visible_version >= part.partition.visible_version).ok_or(gone)?;
     let [database, name, partition] = [&database.name, &table.name, &partition.name].map(|name| identifier(name));
     let from = format!("{database}.{name} PARTITION ({partition}) WITH (version = {})", part.partition.visible_version);
     Ok(Live { from, schema: table.schema.clone() })
@@ -120,4 +137,21 @@ fn counterpart<'a>(saved: &Schema, column: &Column, live: &'a Schema) -> Option<
         .iter()
         .find(|other| live.stored_name(&other.name).eq_ignore_ascii_case(saved.stored_name(&column.name)))?;
     (!is_inexact && (column.kind == ColumnType::Date) == (other.kind == ColumnType::Date)).then_some(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ErrorKind::*;
+
+    #[test]
+    fn only_live_rows_that_are_gone_let_a_drill_pass_uncompared() {
+        let obstacle =
+            |kind| Verdict::Skipped("", Some(Error::new(kind, "no"))).obstacle("p").map(|error| error.kind());
+        assert_eq!([Conflict, NotFound, Corrupt].map(obstacle), [None; 3]);
+        assert_eq!([Timeout, Cancelled, Limit].map(obstacle), [Some(Unavailable); 3]);
+        for kind in [Bug, NoSpace, Denied, Invalid, NotSupported] {
+            assert_eq!(obstacle(kind), Some(kind));
+        }
+    }
 }

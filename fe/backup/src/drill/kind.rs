@@ -9,7 +9,6 @@ use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::common::{WHOLE_JOB, plan_whole_job};
 use crate::job::failpoint;
-use crate::job::retry_policy::is_transient;
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, gone};
 use crate::job_kind::JobKind;
@@ -237,7 +236,7 @@ impl Runner<'_> {
         self.drill.restore_ms += begun.elapsed().as_millis() as u64;
         failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("COMPARING")).await;
         let mut reader = Reader::new(&self.shared.query, Duration::from_millis(Timeouts::current().stall_ms));
-        let mut outage = None;
+        let mut obstacle = None;
         for part in batch {
             self.drill.bytes += part.bytes;
             if part.partition.visible_version == FIRST_VERSION {
@@ -246,23 +245,20 @@ impl Runner<'_> {
             let name = format!("{}.{}", info.database, part.name());
             match compare(self.context, &mut reader, self.job, info, *part).await {
                 Ok(compared) => {
-                    if let Verdict::Skipped(_, Some(error)) = &compared.verdict
-                        && is_transient(error.kind())
-                    {
-                        outage = Some(Error::unavailable(format!(
-                            "Cannot compare partition {name}, because the live table is unavailable: {error}. Check SHOW BACKENDS."
-                        )));
-                    }
+                    obstacle = obstacle.or_else(|| compared.verdict.obstacle(&name));
                     self.count(name, part.partition.id, compared);
                 }
                 Err(error) if error.kind() == ErrorKind::Corrupt => {
                     self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));
                 }
+                Err(error) if self.drill.faults > 0 => {
+                    self.warn("Restored but not read".to_owned(), name, Some(error.to_string()))
+                }
                 Err(error) => return Err(error.while_doing(&format!("read the restored partition {name}"))),
             }
         }
-        // An outage must not let the drill pass, nor discard the wrong rows that it has found in other partitions.
-        outage.filter(|_| self.drill.faults == 0).map_or(Ok(()), Err)
+        // A failed query must not let the drill pass, nor discard the wrong rows that it has found in other partitions.
+        obstacle.filter(|_| self.drill.faults == 0).map_or(Ok(()), Err)
     }
 
     fn count(&mut self, name: String, partition: u64, Compared { rows, verdict }: Compared) {
@@ -278,6 +274,10 @@ impl Runner<'_> {
                 (format!("Read but not compared, because {reason}"), error.map(|error| error.to_string()))
             }
         };
+        self.warn(what, name, detail);
+    }
+
+    fn warn(&mut self, what: String, name: String, detail: Option<String>) {
         let example = detail.map(|detail| format!("{name} ({detail:.300})")).unwrap_or(name);
         self.drill.uncompared.entry(what).or_insert((0, example)).0 += 1;
     }

@@ -74,7 +74,7 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
             AtRisk,
             "remove the cause and the job continues, or cancel it; see SHOW BACKUP, SHOW RESTORE, SHOW COPY or SHOW VERIFY",
         ),
-        Cause::Failing => (AtRisk, "remove the cause, then run the backup again"),
+        Cause::Failing => (AtRisk, "remove the cause, then run the failed job again"),
         Cause::Overdue => (AtRisk, "take a backup, and check SHOW BACKUP SCHEDULES"),
         Cause::Unprotected => (Verdict::Unprotected, "run BACKUP SNAPSHOT or CREATE BACKUP SCHEDULE"),
         Cause::Unreadable => (Verdict::Unknown, "check SHOW REPOSITORIES and SHOW BROKER"),

@@ -254,7 +254,9 @@ impl Reader {
 
     fn exhausted(&self) -> Error {
         let causes: Vec<&str> = self.failures.iter().map(Error::message).collect();
-        let kind = self.failures.first().map_or(ErrorKind::Unavailable, Error::kind);
+        // One replica that may return makes a retry worthwhile, whatever the others lack.
+        let transient = self.failures.iter().find(|error| error.kind().is_transient());
+        let kind = transient.or(self.failures.first()).map_or(ErrorKind::Unavailable, Error::kind);
         let again = if self.done > 0 {
             "; its first rows were already taken from one of them: run the statement again"
         } else {
@@ -381,6 +383,19 @@ mod tests {
         );
         // Before the first row is delivered, any layout is acceptable.
         assert_eq!(memory.layouts(), ["", "", "2-5"]);
+    }
+
+    #[tokio::test]
+    async fn a_failure_is_transient_if_any_replica_may_still_answer() {
+        for down in ["b1", "b2", "b3", "none"] {
+            let memory = Memory::new(&[(1, vec![vec![1]])]);
+            for address in ["b1", "b2", "b3"] {
+                let error = if address == down { Error::unavailable("down") } else { Error::conflict("behind") };
+                memory.break_after(address, 1, 0, error);
+            }
+            let expected = if down == "none" { ErrorKind::Conflict } else { ErrorKind::Unavailable };
+            assert_eq!(all(&memory, None, 1).await.unwrap_err().kind(), expected, "{down}");
+        }
     }
 
     #[tokio::test]
