@@ -23,6 +23,7 @@ pub(crate) struct JobLease(Mutex<Held>);
 #[derive(Default)]
 struct Held {
     bases: Vec<SnapshotId>,
+    is_written: bool,
     released: bool,
 }
 
@@ -39,12 +40,14 @@ impl JobLease {
         let duration_ms = job.context.config.repository_lease_s.get() * 1_000;
         let content =
             meta.view(|state| lease::content(state, state.job(id).ok_or_else(|| gone(id))?, &held.bases, duration_ms))?;
-        job.open_for_lease(repository).await?.put_lease(&name, &content).await
+        job.open_for_lease(repository).await?.put_lease(&name, &content).await?;
+        held.is_written = true;
+        Ok(())
     }
 
-    /// Waits until a write that is in progress has succeeded or failed.
-    pub(crate) async fn wait_for_write(&self) {
-        drop(self.0.lock().await);
+    /// Whether this leader has written the lease. Waits for a write that is in progress.
+    pub(crate) async fn is_written(&self) -> bool {
+        self.0.lock().await.is_written
     }
 
     /// Releases the lease, which an earlier leader may have taken.

@@ -53,6 +53,11 @@ impl Site {
         Ok(files(self.failpoints.path()).iter().try_for_each(std::fs::remove_file)?)
     }
 
+    /// Like [`Site::resume`], but leaves the other failpoints set.
+    pub(crate) fn resume_from(&self, failpoint: &str) -> Outcome {
+        Ok(std::fs::remove_file(self.failpoints.path().join(failpoint))?)
+    }
+
     /// A database with an empty table `t`, and a local repository of the same name.
     pub(crate) async fn database(&self, name: &str) -> Result<Database<'_>> {
         let create = format!("CREATE REPOSITORY {name} WITH LOCAL ON LOCATION '{}'", self.cluster.location(name));

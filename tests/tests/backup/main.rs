@@ -22,6 +22,7 @@ mod job_life_cycle;
 mod job_states;
 mod losses;
 mod main_path;
+mod missing_leases;
 mod prune;
 mod recovery;
 mod recovery_points;

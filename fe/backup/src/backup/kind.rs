@@ -6,6 +6,7 @@ use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::carried::Carried;
 use crate::job::cluster_status::Facts;
 use crate::job::progress::JobProgress;
+use crate::job::retry_policy::is_transient;
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, with_timeout};
 use crate::job_kind::{JobKind, Position, Transfer, foreign_task};
@@ -49,7 +50,13 @@ impl JobKind for BackingUp {
             (Key::Unlink(_), _) => backend_tasks::unlink(job, &task).await,
             (Key::Meta, _) => {
                 // VERIFY and COPY take a `__meta_` object without a lease for a snapshot that has lost its info.
-                self.bases.lease.wait_for_write().await;
+                // A storage that refuses leases for good must still get its backup.
+                if !self.bases.lease.is_written().await
+                    && let Err(error) = self.take_lease(job).await
+                    && is_transient(error.kind())
+                {
+                    return Err(error);
+                }
                 with_timeout(repository_tasks::write_meta(job)).await.map(Fact::Meta)
             }
             (Key::Info, _) => repository_tasks::commit(job, &self.bases).await.map(|()| Fact::Done),

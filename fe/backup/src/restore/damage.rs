@@ -4,15 +4,16 @@
 use crate::context::Context;
 use crate::repository::findings::Findings;
 use crate::repository::points;
+use coffer_fe_meta::catalog::drill::job_of;
 use coffer_fe_meta::catalog::job::RestoreJob;
 use coffer_fe_meta::history::exact_time;
 use coffer_repo::archive::Point;
 use coffer_repo::points::{Condition, RecoveryPoint};
 use coffer_repo::verify::{Conclusion, Depth, Request, Scope, Selection, Stamp};
-use coffer_repo::{Repository, SnapshotId};
+use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
 use coffer_stdx::error::Damaged;
 use coffer_stdx::time::now_ms;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,15 +22,44 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NO_ADVICE: &str = "Run VERIFY SNAPSHOT, and then SHOW RECOVERY POINTS for the intact ones";
 
-/// Returns the advice for the job's error.
-pub(super) async fn assess(context: &Context, job: &RestoreJob, damage: &Error) -> String {
-    match tokio::time::timeout(TIMEOUT, advice(context, job, damage).boxed()).await {
-        Ok(Ok(advice)) => advice,
-        failure => {
-            tracing::warn!(job = job.id.0, ?failure, "cannot assess the damage that a restore has met");
-            NO_ADVICE.to_owned()
+pub(super) enum Assessment {
+    /// With the advice for the job's error.
+    Damaged(String),
+    /// The files are missing because the snapshot was dropped. Another cluster can do that if the job has no lease, as in a
+    /// READ ONLY repository.
+    Dropped(Error),
+}
+
+/// A drill gets no advice, because it reports the damage itself.
+pub(super) async fn assess(context: &Context, job: &RestoreJob, damage: &Error) -> Assessment {
+    let assessment = async {
+        if damage.kind() == ErrorKind::NotFound && was_dropped(context, job).await? {
+            return Ok(Assessment::Dropped(Error::not_found(format!(
+                "Cannot restore snapshot '{}': it was removed from the repository while the job ran. Choose another one; see SHOW SNAPSHOT",
+                job.label
+            ))));
         }
-    }
+        if job_of(&job.db_name).is_some() {
+            return Ok(Assessment::Damaged(String::new()));
+        }
+        advice(context, job, damage).await.map(Assessment::Damaged)
+    };
+    let timed_out = |_| Err(Error::new(ErrorKind::Timeout, "the repository is too slow"));
+    tokio::time::timeout(TIMEOUT, assessment.boxed()).await.unwrap_or_else(timed_out).unwrap_or_else(|error| {
+        tracing::warn!(job = job.id.0, %error, "cannot assess the damage that a restore has met");
+        Assessment::Damaged(NO_ADVICE.to_owned())
+    })
+}
+
+/// Whether nothing is left of the snapshot, or a drop is deleting its files. One that has only lost its info is damaged.
+async fn was_dropped(context: &Context, job: &RestoreJob) -> Result<bool> {
+    let open = context.open(&context.repository(job.repository)?).await?;
+    let Err(absence) = open.check_not_dropped(&SnapshotId::new(&job.label, &job.timestamp)?).await else {
+        return Ok(false);
+    };
+    let listed = open.snapshots_of(&job.label).await?.into_iter().find(|one| one.timestamp == job.timestamp);
+    open.check_there().await?;
+    Ok(listed.is_none_or(|one| one.status == SnapshotStatus::Incomplete && absence.kind() == ErrorKind::Conflict))
 }
 
 /// Verifies the snapshot's metadata, and reads only the packs that are suspect.

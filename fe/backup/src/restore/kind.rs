@@ -1,6 +1,6 @@
 //! A restore as a kind of job.
 
-use super::damage;
+use super::damage::{self, Assessment};
 use super::tasks::{self, Downloads};
 use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::cluster_status::Facts;
@@ -27,9 +27,9 @@ const ASSESS: Key = Key::Conclude;
 pub(crate) struct Restoring {
     downloads: Downloads,
     lease: JobLease,
-    /// The damage that fails the job, and the advice that [`ASSESS`] has found for it.
+    /// The damage that fails the job, and what [`ASSESS`] has found out about it.
     damage: OnceLock<Error>,
-    advice: OnceLock<String>,
+    assessment: OnceLock<Assessment>,
     /// Set once no query can read what the job erases.
     unread: tokio::sync::OnceCell<()>,
 }
@@ -59,13 +59,7 @@ impl JobKind for Restoring {
         if let [Action::Propose(Command::CancelJob { error, .. })] = &mut actions[..]
             && let Some(damage) = memory.fatal.as_ref().filter(|fatal| fatal.reason() == Some(Reason::SnapshotDamaged))
         {
-            // A drill tells a damaged snapshot from other failures of its restore by this kind.
-            if state.job_summary(id)?.parent.is_some() {
-                ErrorKind::Corrupt.name().clone_into(&mut error.kind);
-            } else if let Some(advice) = self.advice.get() {
-                let lead = damage.lead().unwrap_or(damage.message());
-                error.message = error.message.replacen(lead, &format!("{lead}. {advice}"), 1);
-            } else if memory.failures(ASSESS) == 0 {
+            if self.assessment.get().is_none() && memory.failures(ASSESS) == 0 {
                 self.damage.get_or_init(|| damage.clone());
                 let others = memory.tasks.iter().filter(|(key, task)| task.running && **key != ASSESS);
                 let mut actions = Vec::from_iter(others.map(|(key, _)| Action::Stop(*key)));
@@ -78,6 +72,19 @@ impl JobKind for Restoring {
                 );
                 return Some(actions);
             }
+            match self.assessment.get() {
+                Some(Assessment::Dropped(gone)) => {
+                    *error = gone.into();
+                    return Some(actions);
+                }
+                // A drill tells a damaged snapshot from other failures of its restore by this kind.
+                _ if state.job_summary(id)?.parent.is_some() => ErrorKind::Corrupt.name().clone_into(&mut error.kind),
+                Some(Assessment::Damaged(advice)) => {
+                    let lead = damage.lead().unwrap_or(damage.message());
+                    error.message = error.message.replacen(lead, &format!("{lead}. {advice}"), 1);
+                }
+                None => {}
+            }
             // Record the damage before the job ends.
             actions.splice(..0, unrecorded::of_failure(state, id, damage).map(Action::Propose));
         }
@@ -89,8 +96,8 @@ impl JobKind for Restoring {
             (ASSESS, _) => {
                 let record = job.context.meta.view(|state| state.restores.get(&job.id).cloned());
                 let (record, damage) = record.zip(self.damage.get()).ok_or_else(|| gone(job.id))?;
-                let advice = damage::assess(&job.context, &record, damage).await;
-                self.advice.get_or_init(|| advice);
+                let assessment = damage::assess(&job.context, &record, damage).await;
+                self.assessment.get_or_init(|| assessment);
                 Ok(Fact::Done)
             }
             (Key::Prepare(backend), _) => tasks::prepare(job, backend, &task).await,
