@@ -10,10 +10,33 @@ use crate::sql::Row;
 use crate::trace;
 use crate::world::repository_named;
 use anyhow::{Result, bail, ensure};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The first word of a job's status, such as `OK` or `NO_SPACE`.
 fn outcome(job: &Row) -> &str {
     job["Status"].split(['[', ',', ']']).nth(1).unwrap_or_default()
+}
+
+/// A copy waits half a minute for a deletion in its target, so the copies of a faster schedule follow each other without a break.
+const MAX_AWAITED_COPIES: usize = 5;
+
+/// The ids of the copies that one wait has seen, by schedule.
+#[derive(Default)]
+struct Waiting(BTreeMap<String, BTreeSet<String>>);
+
+impl Waiting {
+    /// Describes one of the `unfinished` jobs that must end first.
+    fn awaited(&mut self, unfinished: &[Row]) -> Option<String> {
+        let is_awaited = |job: &&Row| {
+            if job["Kind"] != "COPY" || ["", "NULL"].contains(&job["Schedule"].as_str()) {
+                return true;
+            }
+            let seen = self.0.entry(job["Schedule"].clone()).or_default();
+            seen.insert(job["JobId"].clone());
+            seen.len() <= MAX_AWAITED_COPIES
+        };
+        unfinished.iter().find(is_awaited).map(|job| format!("{job:?}"))
+    }
 }
 
 impl Operator<'_> {
@@ -137,9 +160,10 @@ impl Operator<'_> {
 
     /// Waits until no job is left, and checks their outcomes.
     pub(crate) async fn wait_for_jobs(&self) -> Result<()> {
+        let mut waiting = Waiting::default();
         self.until_done("every job has ended", LONGEST_PAUSE_MS, async || {
-            if let Some(job) = self.unfinished_jobs().await?.first() {
-                return Ok(Some(format!("{job:?}")));
+            if let Some(job) = waiting.awaited(&self.unfinished_jobs().await?) {
+                return Ok(Some(job));
             }
             self.check_jobs().await?;
             self.follow_restores().await
@@ -149,9 +173,7 @@ impl Operator<'_> {
 
     /// Like [`Operator::wait_for_jobs`], but leaves the outcomes to the caller.
     pub(super) async fn wait_until_jobs_end(&self) -> Result<()> {
-        self.until("every job has ended", async || {
-            Ok(self.unfinished_jobs().await?.first().map(|job| format!("{job:?}")))
-        })
-        .await
+        let mut waiting = Waiting::default();
+        self.until("every job has ended", async || Ok(waiting.awaited(&self.unfinished_jobs().await?))).await
     }
 }
