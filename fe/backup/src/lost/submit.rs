@@ -1,7 +1,7 @@
 //! Plans the restore of one database's lost tablets, and starts its job.
 
 use super::elsewhere::{Elsewhere, Objections};
-use super::plan::{self, Group, Remedy};
+use super::plan::{self, Group, Remedy, found_wrong_rows};
 use super::search::{self, Lost, Source};
 use crate::context::Context;
 use crate::repository::points::{Listing, READ_TIMEOUT};
@@ -23,6 +23,8 @@ use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ALLOW_EMPTY: &str = "allow_empty";
+const WRONG_ROWS: &str =
+    "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY";
 
 /// What happens to some lost tablets of one table.
 #[derive(Debug, Clone, Default)]
@@ -81,6 +83,11 @@ impl Request<'_> {
             planned.steps.extend(groups.iter().map(|group| self.step(&database.name, group, source, &sizes, is_next)));
             if !taken.is_empty() {
                 planned.job = Some(self.job(&state, db, &taken, source, &sizes)?);
+            }
+        }
+        if found_wrong_rows(&state, db) {
+            for step in planned.steps.iter_mut().filter(|step| !step.snapshot.is_empty()) {
+                step.message = format!("{}. {WRONG_ROWS}", step.message);
             }
         }
         let absent =
@@ -223,7 +230,11 @@ impl Request<'_> {
             shares: shares.into_iter().map(|(backend, share)| (backend, share.bytes)).collect(),
             now_ms,
             options: RestoreOptions { settles: true, transfer: Some(transfer), ..RestoreOptions::default() },
-            warnings: groups.iter().map(|group| group.describe(source, now_ms)).collect(),
+            warnings: groups
+                .iter()
+                .map(|group| group.describe(source, now_ms))
+                .chain(found_wrong_rows(state, db).then(|| WRONG_ROWS.to_owned()))
+                .collect(),
             targets,
         };
         Ok(LostChange::Restore { restore: Box::new(restore), rebuilds })
