@@ -224,6 +224,7 @@ async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> O
         Ok(())
     })
     .await?;
+    db.run("ALTER TABLE single ADD COLUMN meanwhile INT").await?;
     site.cluster.node("be-2").start()?;
     assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "9", "9"]);
     Ok(())
@@ -242,4 +243,38 @@ async fn a_drill_does_not_pass_while_the_live_table_is_unreachable() -> Outcome 
     let job = drill(&db, DRILL).await?;
     assert!(job.get("Status").starts_with("[CORRUPT"), "the outage hides another table's wrong values: {job:?}");
     wait_for_hidden_tables(&db, 0).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_tablets_are_left_out_of_a_drill_and_wrong_rows_leave_their_rebuild_to_the_operator() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(2).brokers(0).timeout_ms("COFFER_STALL_AFTER_MS", 500)).await?;
+    let db = half_unreachable(&site).await?;
+    db.run("SET GLOBAL rebuild_lost_tablets = false").await?;
+    for dead in db.sql().query("SHOW BACKENDS").await?.iter().filter(|row| row.get("Alive") == "false") {
+        db.run(&format!("ALTER SYSTEM DROPP BACKEND '{}:{}'", dead.get("Host"), dead.get("HeartbeatPort"))).await?;
+    }
+    eventually("the tablets count as lost", TIMEOUT, || async {
+        let health = db.protection().await?;
+        ensure!(health.get("Advice").starts_with("restore the lost tablets"), "{health:?}");
+        Ok(())
+    })
+    .await?;
+    let job = drill(&db, DRILL).await?;
+    assert_eq!(outcome(&job), ["[OK]", "9", "1"]);
+    assert!(job.get("Warnings").contains("lost tablets"), "{job:?}");
+
+    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
+    forge(&db, "__info_", &old, &new)?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.run("SET GLOBAL rebuild_lost_tablets = true").await?;
+    for verb in ["EXPLAIN RESTORE", "RESTORE"] {
+        let steps = db.sql().query(&format!("{verb} LOST TABLETS FROM d")).await?;
+        assert!(
+            steps[0].get("Action") == "REBUILD" && steps[0].get("Detail").contains("found wrong rows"),
+            "{steps:?}"
+        );
+    }
+    let job = db.sql().job_finished("SHOW RESTORE").await?;
+    assert!(job.get("Warnings").contains("found wrong rows"), "{job:?}");
+    Ok(())
 }

@@ -13,7 +13,10 @@ use coffer_repo::SnapshotInfo;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_table::{Aggregate, Column, ColumnType, Schema};
 
-const CHANGED: &str = "the live table changed during the drill";
+/// How often a partition is read if DDL keeps changing its live table.
+const MAX_ATTEMPTS: usize = 3;
+/// MySQL's errors for an unknown database, table and column. A query gets them from a rename that is undone at once.
+const UNKNOWN_NAME: [u16; 3] = [1049, 1051, 1054];
 
 pub(super) struct Compared {
     pub(super) rows: u64,
@@ -26,6 +29,8 @@ pub(super) enum Verdict {
         except: Vec<String>,
     },
     Different(String),
+    /// DDL changed the live table while it was read.
+    Overtaken,
     /// The reason, and the error behind it.
     Skipped(&'static str, Option<Error>),
 }
@@ -34,6 +39,11 @@ impl Verdict {
     /// The error that keeps a drill from passing. A partition may be left out only if its live rows no longer exist, because
     /// every replica has merged that version away, or is lost or damaged.
     pub(super) fn obstacle(&self, partition: &str) -> Option<Error> {
+        if matches!(self, Verdict::Overtaken) {
+            return Some(Error::unavailable(format!(
+                "Cannot compare partition {partition}, because DDL keeps changing the live table. Run the drill when that has ended."
+            )));
+        }
         let Verdict::Skipped(_, Some(error)) = self else { return None };
         match error.kind() {
             ErrorKind::Conflict | ErrorKind::NotFound | ErrorKind::Corrupt => None,
@@ -53,6 +63,23 @@ struct Live {
 }
 
 pub(super) async fn compare(
+    context: &Context,
+    reader: &mut Reader,
+    job: &VerifyJob,
+    info: &SnapshotInfo,
+    part: Part<'_>,
+) -> Result<Compared> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        match attempt(context, reader, job, info, part).await? {
+            Compared { verdict: Verdict::Overtaken, .. } if attempts < MAX_ATTEMPTS => {}
+            compared => return Ok(compared),
+        }
+    }
+}
+
+async fn attempt(
     context: &Context,
     reader: &mut Reader,
     job: &VerifyJob,
@@ -81,7 +108,8 @@ pub(super) async fn compare(
         Err(reason) => Verdict::Skipped(reason, None),
         Ok(found) => match reader.query(select(&[&live_names], &found.from)).await {
             // The query found the table by name, so it may have read another one.
-            _ if find() != live => Verdict::Skipped(CHANGED, None),
+            _ if find() != live => Verdict::Overtaken,
+            Err(error) if UNKNOWN_NAME.contains(&error.number()) => Verdict::Overtaken,
             Err(error) => Verdict::Skipped("the live table could not be read at that version", Some(error)),
             Ok(expected) if expected.first() != Some(&rows) => Verdict::Different(format!(
                 "it restored {rows} rows, and the table had {}",
@@ -122,6 +150,10 @@ fn live(state: &State, repository: RepositoryId, info: &SnapshotInfo, part: Part
     let (database, table) = state.table_by_id(db, TableId(part.table.id)).ok_or(gone)?;
     let partition = table.partitions.get(&PartitionId(part.partition.id));
     let partition = partition.filter(|live| live.visible_version >= part.partition.visible_version).ok_or(gone)?;
+    let lost = state.extensions().lost.tablets.get(&db);
+    if lost.is_some_and(|lost| partition.tablets.iter().any(|tablet| lost.contains(&tablet.id))) {
+        return Err("the live partition has lost tablets");
+    }
     let [database, name, partition] = [&database.name, &table.name, &partition.name].map(|name| identifier(name));
     let from = format!("{database}.{name} PARTITION ({partition}) WITH (version = {})", part.partition.visible_version);
     Ok(Live { from, schema: table.schema.clone() })
@@ -150,6 +182,7 @@ mod tests {
             |kind| Verdict::Skipped("", Some(Error::new(kind, "no"))).obstacle("p").map(|error| error.kind());
         assert_eq!([Conflict, NotFound, Corrupt].map(obstacle), [None; 3]);
         assert_eq!([Timeout, Cancelled, Limit].map(obstacle), [Some(Unavailable); 3]);
+        assert!(Verdict::Overtaken.obstacle("p").is_some());
         for kind in [Bug, NoSpace, Denied, Invalid, NotSupported] {
             assert_eq!(obstacle(kind), Some(kind));
         }

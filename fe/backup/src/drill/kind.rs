@@ -263,13 +263,14 @@ impl Runner<'_> {
 
     fn count(&mut self, name: String, partition: u64, Compared { rows, verdict }: Compared) {
         self.drill.rows_restored += rows;
-        self.drill.rows_compared += if matches!(verdict, Verdict::Skipped(..)) { 0 } else { rows };
+        self.drill.rows_compared += if matches!(verdict, Verdict::Skipped(..) | Verdict::Overtaken) { 0 } else { rows };
         let (what, detail) = match verdict {
             Verdict::Different(problem) => return self.fault(name, Some(partition), problem),
             Verdict::Equal { except } if except.is_empty() => return,
             Verdict::Equal { except } => {
                 ("Compared without floating-point sums and altered columns".to_owned(), Some(except.join(", ")))
             }
+            Verdict::Overtaken => ("Read but not compared, because DDL kept changing the live table".to_owned(), None),
             Verdict::Skipped(reason, error) => {
                 (format!("Read but not compared, because {reason}"), error.map(|error| error.to_string()))
             }
