@@ -278,3 +278,26 @@ async fn lost_tablets_are_left_out_of_a_drill_and_wrong_rows_leave_their_rebuild
     assert!(job.get("Warnings").contains("found wrong rows"), "{job:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.create_table("wrong", "DUPLICATE").await?;
+    db.run("INSERT INTO wrong VALUES (1, 1, 1, 1)").await?;
+    db.run("ALTER TABLE wrong ADD COLUMN e INT DEFAULT '707'").await?;
+    db.load("t", 1).await?;
+    db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
+    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
+    forge(&db, "__info_", &old, &new)?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    for (label, tables, clears) in [("part", "EXCLUDE (wrong)", false), ("whole", "", true)] {
+        db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {tables} PROPERTIES ('type' = 'full', 'wait' = 'true')"))
+            .await?;
+        let job = drill(&db, &format!("VERIFY SNAPSHOT {label} ON d PROPERTIES ('mode' = 'restore')")).await?;
+        assert_eq!(job.get("Status"), "[OK]");
+        assert_eq!(db.protection().await?.get("DrillStatus") == "OK", clears, "{label}");
+        assert_eq!(job.get("Warnings").contains("d.wrong"), !clears, "{job:?}");
+    }
+    Ok(())
+}

@@ -174,7 +174,10 @@ fn counterpart<'a>(saved: &Schema, column: &Column, live: &'a Schema) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ErrorKind::*;
+    use ErrorKind::{
+        Bug, Cancelled, Conflict, Corrupt, Denied, Invalid, Limit, NoSpace, NotFound, NotSupported, Timeout,
+        Unavailable,
+    };
 
     #[test]
     fn only_live_rows_that_are_gone_let_a_drill_pass_uncompared() {

@@ -16,10 +16,11 @@ use crate::restore::submit::{choose, sizes};
 use async_trait::async_trait;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_cluster::timeouts::Timeouts;
-use coffer_fe_meta::catalog::drill::{Drill, job_of};
+use coffer_fe_meta::catalog::drill::{Drill, NOT_COVERED, job_of};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
 use coffer_fe_meta::command::{Command, Extension, VerifyChange};
+use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, JobId};
@@ -27,7 +28,7 @@ use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -153,11 +154,46 @@ impl Runner<'_> {
             }
             self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);
             if self.drill.is_done && self.drill.faults == 0 {
-                self.record_reading(&info, if is_scheduled { &batch } else { &all }).await;
+                let drilled = if is_scheduled { &batch } else { &all };
+                self.note_uncovered(&info, drilled, drilled.len() == all.len()).boxed().await?;
+                self.record_reading(&info, drilled).await;
             }
             self.save().await?;
         }
         Ok(self.drill)
+    }
+
+    /// After a drill has found wrong rows, one of only other partitions must not clear that finding.
+    async fn note_uncovered(
+        &mut self,
+        info: &SnapshotInfo,
+        drilled: &[Part<'_>],
+        is_whole_snapshot: bool,
+    ) -> Result<()> {
+        let (state, repository) = (self.context.meta.view(State::clone), self.job.spec.repository);
+        let Some(database) = self.drill.db.and_then(|db| state.databases.get(&db)) else { return Ok(()) };
+        let record = state.extensions().drilled.get(&database.id).and_then(|records| records.get(&repository));
+        // Frontends with older rules would apply the drill's end differently.
+        if state.rules < CLAIMS || record.is_none_or(|record| !record.had_wrong_rows) {
+            return Ok(());
+        }
+        let listing =
+            async { self.context.open(&self.context.repository(repository)?).await?.overview(Some(&info.label)).await };
+        let (id, (listed, _)) = (info.id()?, within("the repository", listing.boxed()).await?);
+        if is_whole_snapshot && listed.iter().flat_map(|one| &one.summary).any(|one| one.id == id && !one.partial) {
+            return Ok(());
+        }
+        let drilled: HashSet<u64> = drilled.iter().map(|part| part.partition.id).collect();
+        for table in database.tables.values() {
+            for partition in table
+                .partitions
+                .values()
+                .filter(|one| one.visible_version > FIRST_VERSION && !drilled.contains(&one.id.0))
+            {
+                self.warn(NOT_COVERED.to_owned(), format!("{}.{}.{}", database.name, table.name, partition.name), None);
+            }
+        }
+        Ok(())
     }
 
     /// Lets the repository count the `parts` as verified. If it refuses that, the drill has still passed.
@@ -252,7 +288,7 @@ impl Runner<'_> {
                     self.fault(name, Some(part.partition.id), format!("its restored rows cannot be read: {error}"));
                 }
                 Err(error) if self.drill.faults > 0 => {
-                    self.warn("Restored but not read".to_owned(), name, Some(error.to_string()))
+                    self.warn("Restored but not read".to_owned(), name, Some(error.to_string()));
                 }
                 Err(error) => return Err(error.while_doing(&format!("read the restored partition {name}"))),
             }

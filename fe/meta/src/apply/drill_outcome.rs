@@ -1,6 +1,6 @@
 //! How the result of a restore drill reaches its database.
 
-use crate::catalog::drill::Drill;
+use crate::catalog::drill::{Drill, NOT_COVERED};
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
@@ -28,9 +28,9 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             record.passed_ms = at_ms;
             record.recovery_ms = recovery_ms.and_then(|ms| ms.try_into().ok()).or(record.recovery_ms);
             // A later snapshot may share the wrong rows, so only a comparison clears them.
-            if drill.timestamp >= record.failed_timestamp
-                && (!record.had_wrong_rows || drill.rows_compared == drill.rows_restored)
-            {
+            let has_compared_all =
+                drill.rows_compared == drill.rows_restored && !drill.uncompared.contains_key(NOT_COVERED);
+            if drill.timestamp >= record.failed_timestamp && (!record.had_wrong_rows || has_compared_all) {
                 (record.error, record.had_wrong_rows) = (None, false);
             }
             record.next = if drill.schedule.is_some() { drill.next } else { record.next };

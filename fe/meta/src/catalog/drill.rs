@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 
 /// The schedule property that turns on drills.
 pub const DRILL_EVERY: &str = "drill_every";
+/// A key of [`Drill::uncompared`]. A drill that has it does not clear [`DrillRecord::had_wrong_rows`].
+pub const NOT_COVERED: &str =
+    "The wrong rows of an earlier drill may remain, so drill a full backup of all tables. This drill left out";
 /// The schedule property that limits the disk space of a drill.
 pub const DRILL_SPACE_LIMIT: &str = "drill_space_limit";
 /// No statement can create a database whose name starts with an underscore.
