@@ -49,6 +49,11 @@ impl State {
         }
     }
 
+    /// Whether a drill in any repository has found wrong rows, which the database's other snapshots and copies may share.
+    pub fn found_wrong_rows(&self, db: DbId) -> bool {
+        self.resilience.drilled.get(&db).is_some_and(|records| records.values().any(|record| record.had_wrong_rows))
+    }
+
     /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused, but
     /// halted manual ones do not take its place.
     pub fn has_room_for_drill(&self, is_scheduled: bool) -> bool {

@@ -327,12 +327,14 @@ impl<'a> Round<'a> {
     }
 
     /// Lists a snapshot as damaged until a copy has confirmed and locked it. Its info stays, since another copy may have
-    /// just done so.
+    /// just done so. The wrong rows of a snapshot are in its copy too.
     async fn mark_doubtful(&self, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<()> {
-        let mut health = self.target.recorded_health(Wanted::Only(&self.snapshots().into_iter().collect())).await?;
-        if self.update(&mut health, published, confirmed).await? {
+        let ids = self.snapshots().into_iter().collect();
+        let source = self.source.recorded_health(Wanted::Only(&ids)).await?;
+        let mut health = self.target.recorded_health(Wanted::Only(&ids)).await?;
+        if self.update(&mut health, &source, published, confirmed).await? {
             health = self.target.recorded_health(Wanted::All).await?;
-            self.update(&mut health, published, confirmed).await?;
+            self.update(&mut health, &source, published, confirmed).await?;
             self.target.write_health(&mut health).await?;
         }
         let mut markers = Vec::from_iter(self.members.iter().map(|(one, _)| self.target.unconfirmed_marker(&one.id)));
@@ -341,7 +343,13 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether it has changed `health`.
-    async fn update(&self, health: &mut Health, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<bool> {
+    async fn update(
+        &self,
+        health: &mut Health,
+        source: &Health,
+        published: &[Result<()>],
+        confirmed: &[Result<()>],
+    ) -> Result<bool> {
         let mut has_changed = false;
         for (at, (snapshot, _)) in self.members.iter().enumerate() {
             let mark = match &published[at] {
@@ -355,6 +363,10 @@ impl<'a> Round<'a> {
                 // What was read of an earlier copy, since dropped, says nothing about this one.
                 has_changed |= std::mem::take(&mut entry.verified_ms) > 0;
                 has_changed |= health.drilled.remove(&snapshot.id).is_some();
+                has_changed |= entry.wrong_rows().is_some() && entry.metadata_damage.take().is_some();
+            }
+            if let Some(problem) = source.wrong_rows(&snapshot.id).filter(|_| entry.wrong_rows().is_none()) {
+                (entry.metadata_damage, has_changed) = (Some(problem), true);
             }
             let known = &mut entry.metadata_damage;
             if mark.is_none()

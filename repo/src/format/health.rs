@@ -7,6 +7,8 @@ use crate::format::pack::BlobEntry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// How the `metadata_damage` of a snapshot begins if a drill has found wrong rows in it. This text is part of the format.
+pub(crate) const WRONG_ROWS: &str = "a drill found wrong rows";
 /// Per snapshot. The newest stay.
 const MAX_DRILLED_RANGES: usize = 64;
 
@@ -51,7 +53,7 @@ pub struct SnapshotHealth {
     pub checked_ms: u64,
     /// Every byte of the snapshot has been read since this time.
     pub verified_ms: u64,
-    /// Describes damage to the snapshot's `__info_`, `__meta_` or manifest parts.
+    /// Describes damage to the snapshot's `__info_`, `__meta_` or manifest parts, or the wrong rows that a drill found.
     #[serde(skip_serializing_if = "is_default")]
     pub metadata_damage: Option<String>,
     /// Describes damage to the snapshot's packs.
@@ -65,10 +67,14 @@ impl SnapshotHealth {
         self.metadata_damage.as_deref().or(self.data_damage.as_deref())
     }
 
+    pub(crate) fn wrong_rows(&self) -> Option<String> {
+        self.metadata_damage.clone().filter(|text| text.starts_with(WRONG_ROWS))
+    }
+
     pub(crate) fn merge(&mut self, other: SnapshotHealth) {
         self.checked_ms = self.checked_ms.max(other.checked_ms);
         self.verified_ms = self.verified_ms.max(other.verified_ms);
-        self.metadata_damage = self.metadata_damage.take().or(other.metadata_damage);
+        self.metadata_damage = other.wrong_rows().or(self.metadata_damage.take()).or(other.metadata_damage);
         self.data_damage = self.data_damage.take().or(other.data_damage);
     }
 }

@@ -29,7 +29,7 @@ pub struct DatabasePoints {
     pub(super) segments: Arc<Vec<Surveyed>>,
     /// The repository's segments without a readable record. Any of them may be this database's.
     pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
-    /// Corrupt records that only a replay has found.
+    /// Corrupt or missing records that the repository may not list as damage yet.
     pub(super) discovered: Vec<(PackPrefix, Damage)>,
     /// Snapshots whose metadata only a restore has found unreadable, with the error.
     pub(super) unreadable_bases: BTreeMap<SnapshotId, String>,
@@ -93,9 +93,19 @@ impl RecoveryPoints {
 }
 
 impl DatabasePoints {
-    /// Whether reading its points has found a corrupt record or an unreadable snapshot.
+    /// Whether reading its points has found a corrupt or missing record, or an unreadable snapshot.
     pub fn has_discovered_damage(&self) -> bool {
         !self.discovered.is_empty() || !self.unreadable_bases.is_empty()
+    }
+
+    /// Whether [`crate::Repository::confirm_lost_records`] has anything to check.
+    pub fn has_unreadable_records(&self) -> bool {
+        self.shortened_segments().next().is_some()
+    }
+
+    /// The segments that end at an unreadable record. One that this cluster is writing is reported as a gap instead.
+    pub(super) fn shortened_segments(&self) -> impl Iterator<Item = &Surveyed> {
+        self.segments.iter().filter(|one| one.unreadable.is_some() && !one.is_open)
     }
 
     /// The points, by start.

@@ -39,6 +39,25 @@ impl Repository {
         }
     }
 
+    /// Reads each unreadable record of `database` again. It counts as discovered damage unless it has arrived, has been
+    /// pruned, is of a newer format or is already recorded.
+    pub async fn confirm_lost_records(&self, database: &mut DatabasePoints) -> Result<()> {
+        let ends = database.shortened_segments().map(|one| (one.segment.head.id, one.records, one.segment.marked_end));
+        for (id, record, marked_end) in Vec::from_iter(ends) {
+            if self.segment_damage(id).await?.is_some() {
+                continue;
+            }
+            let problem = match unless_outage(self.read_record(id, record).await)? {
+                Err(error) if error.kind() != ErrorKind::NotSupported => error.to_string(),
+                _ => continue,
+            };
+            if !self.was_pruned(id, marked_end).await? {
+                database.discovered.push((id, Damage { record, problem, ..Damage::default() }));
+            }
+        }
+        Ok(())
+    }
+
     /// Stores the damage that [`Repository::best_state`] found, so that every listing shows it.
     pub async fn record_discovered_damage(&self, database: &DatabasePoints) -> Result<()> {
         for (id, problem) in &database.unreadable_bases {
@@ -187,7 +206,7 @@ fn cut(database: &mut DatabasePoints, id: PackPrefix, number: u64, reached_ms: u
         one.times.retain(|ms| *ms < end_ms);
         one.times.push(end_ms);
     }
-    // Every listing notices a missing record, and a newer format is no damage.
+    // A missing record may have been pruned, which `confirm_lost_records` checks. A newer format is no damage.
     if error.kind() == ErrorKind::Corrupt {
         database.discovered.push((id, Damage { record: number, problem: error.to_string(), ..Damage::default() }));
     }

@@ -70,6 +70,10 @@ impl Wanted<'_> {
 }
 
 impl Health {
+    pub(crate) fn wrong_rows(&self, id: &SnapshotId) -> Option<String> {
+        self.snapshots.get(id)?.wrong_rows()
+    }
+
     /// Lets the next write replace the corrupt records too.
     pub(crate) fn discard_corrupt(&mut self) {
         self.sources.append(&mut self.corrupt);

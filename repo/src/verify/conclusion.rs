@@ -7,6 +7,7 @@ use super::metadata::Source;
 use super::references::{DatabaseUse, Window};
 use super::report::{MAX_FINDINGS, NOT_STORED, Report};
 use super::request::{Selection, Verified};
+use super::wrong_rows;
 use crate::format::health::PackDamage;
 use crate::format::layout::{PackId, SnapshotId};
 use crate::format::pack::HEADER_BYTES;
@@ -124,6 +125,7 @@ impl Repository {
             warnings.push("Earlier verification results were damaged, and this one replaces them".to_owned());
         }
         findings.extend(self.corrupt_health_records(&health));
+        findings.extend(wrong_rows::findings(inventory, &health));
         let mut report = Report {
             snapshots: (inventory.snapshots.len() - dropped.len()) as u64,
             packs: inventory.referenced_packs,
@@ -272,9 +274,10 @@ fn update(
     for (id, committed_ms) in &inventory.snapshots {
         let known = health.snapshots.entry(id.clone()).or_default();
         if inventory.metadata_damage.contains_key(id) || !inventory.only_listed.contains(id) {
+            let wrong_rows = known.wrong_rows();
             let unlocked =
                 known.metadata_damage.take().filter(|text| wants_locks && (text == UNLOCKED || text == LEFT_UNLOCKED));
-            known.metadata_damage = inventory.metadata_damage.get(id).cloned().or(unlocked);
+            known.metadata_damage = wrong_rows.or(inventory.metadata_damage.get(id).cloned()).or(unlocked);
             known.checked_ms = stamp.map_or(known.checked_ms, |stamp| stamp.checked_ms);
         }
         let Some(stamp) = stamp else { continue };

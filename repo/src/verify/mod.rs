@@ -29,6 +29,7 @@ mod rotation;
 mod second_copy;
 mod segments;
 mod unread;
+mod wrong_rows;
 
 pub use crate::format::health::PackDamage;
 pub use check::{Examiner, PackContents};

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-const DRILL: &str = "VERIFY SNAPSHOT s ON d PROPERTIES ('mode' = 'restore')";
+pub(crate) const DRILL: &str = "VERIFY SNAPSHOT s ON d PROPERTIES ('mode' = 'restore')";
 
-async fn drill(db: &Database<'_>, statement: &str) -> Result<Row> {
+pub(crate) async fn drill(db: &Database<'_>, statement: &str) -> Result<Row> {
     db.run(statement).await?;
     db.sql().job_end("SHOW VERIFY").await
 }
@@ -42,6 +42,12 @@ fn forge(db: &Database<'_>, kind: &str, from: &str, to: &str) -> Result<(String,
     Ok(hashes)
 }
 
+/// Changes a column's default in snapshot `s` from 707 to 708, with right checksums.
+pub(crate) fn forge_default(db: &Database<'_>) -> Outcome {
+    let (old, new) = forge(db, "__meta_", "\"707\"", "\"708\"")?;
+    forge(db, "__info_", &old, &new).map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_finds_wrong_values_that_pass_every_checksum() -> Outcome {
     let site = Site::small().await?;
@@ -61,17 +67,18 @@ async fn a_drill_finds_wrong_values_that_pass_every_checksum() -> Outcome {
     assert_eq!((outcome(&job), job.get("Mode"), job.get("Warnings")), (["[OK]", "80", "80"], "RESTORE", ""));
     assert!(number(&db.protection().await?, "RecoverySeconds")? > 0);
 
-    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
-    forge(&db, "__info_", &old, &new)?;
+    forge_default(&db)?;
     assert_eq!(outcome(&drill(&db, "VERIFY SNAPSHOT s ON d").await?), ["[OK]", "", ""]);
     let job = drill(&db, DRILL).await?;
     assert!(job.get("Status").starts_with("[CORRUPT") && job.get("Status").contains("other values"), "{job:?}");
     let health = db.protection().await?;
-    assert_eq!(["Status", "DrillStatus", "RecoverySeconds"].map(|name| health.get(name)), ["WARNING", "FAILED", ""]);
+    assert_eq!(["Status", "DrillStatus", "RecoverySeconds"].map(|name| health.get(name)), ["DAMAGED", "FAILED", ""]);
 
+    db.backup("later", "").await?;
+    let rows = db.sql().scalar("SELECT count(*) FROM u").await?;
     db.run("TRUNCATE TABLE u").await?;
-    let job = drill(&db, DRILL).await?;
-    assert_eq!(outcome(&job), ["[OK]", "80", "0"]);
+    let job = drill(&db, &DRILL.replace(" s ", " later ")).await?;
+    assert_eq!(outcome(&job), ["[OK]", &rows, "0"]);
     assert!(job.get("Warnings").starts_with("Read but not compared"), "{job:?}");
     assert_eq!(db.protection().await?.get("DrillStatus"), "FAILED", "a drill that compares nothing clears no mismatch");
 
@@ -200,6 +207,7 @@ async fn half_unreachable(site: &Site) -> Result<Database<'_>> {
     let db = site.database("d").await?;
     db.run("CREATE TABLE single (k INT) DISTRIBUTED BY HASH(k) BUCKETS 4 PROPERTIES ('replication_num' = '1')").await?;
     db.run("INSERT INTO single VALUES (1), (2), (3), (4), (5), (6), (7), (8)").await?;
+    db.run("BACKUP SNAPSHOT d.earlier TO d PROPERTIES ('wait' = 'true')").await?;
     db.create_table("replicated", "DUPLICATE").await?;
     db.run("INSERT INTO replicated VALUES (1, 1, 1, 1)").await?;
     db.run("ALTER TABLE replicated ADD COLUMN e INT DEFAULT '707'").await?;
@@ -238,8 +246,7 @@ async fn a_drill_does_not_pass_while_the_live_table_is_unreachable() -> Outcome 
     assert!(job.get("State") == "CANCELLED" && job.get("Status").contains("live table is unavailable"), "{job:?}");
     assert_eq!(db.protection().await?.get("LastPassedDrill"), "");
 
-    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
-    forge(&db, "__info_", &old, &new)?;
+    forge_default(&db)?;
     let job = drill(&db, DRILL).await?;
     assert!(job.get("Status").starts_with("[CORRUPT"), "the outage hides another table's wrong values: {job:?}");
     wait_for_hidden_tables(&db, 0).await
@@ -263,8 +270,7 @@ async fn lost_tablets_are_left_out_of_a_drill_and_wrong_rows_leave_their_rebuild
     assert_eq!(outcome(&job), ["[OK]", "9", "1"]);
     assert!(job.get("Warnings").contains("lost tablets"), "{job:?}");
 
-    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
-    forge(&db, "__info_", &old, &new)?;
+    forge_default(&db)?;
     assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
     db.run("SET GLOBAL rebuild_lost_tablets = true").await?;
     for verb in ["EXPLAIN RESTORE", "RESTORE"] {
@@ -276,28 +282,5 @@ async fn lost_tablets_are_left_out_of_a_drill_and_wrong_rows_leave_their_rebuild
     }
     let job = db.sql().job_finished("SHOW RESTORE").await?;
     assert!(job.get("Warnings").contains("found wrong rows"), "{job:?}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
-    let site = Site::small().await?;
-    let mut db = site.database("d").await?;
-    db.create_table("wrong", "DUPLICATE").await?;
-    db.run("INSERT INTO wrong VALUES (1, 1, 1, 1)").await?;
-    db.run("ALTER TABLE wrong ADD COLUMN e INT DEFAULT '707'").await?;
-    db.load("t", 1).await?;
-    db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
-    let (old, new) = forge(&db, "__meta_", "\"707\"", "\"708\"")?;
-    forge(&db, "__info_", &old, &new)?;
-    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-    for (label, tables, clears) in [("part", "EXCLUDE (wrong)", false), ("whole", "", true)] {
-        db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {tables} PROPERTIES ('type' = 'full', 'wait' = 'true')"))
-            .await?;
-        let job = drill(&db, &format!("VERIFY SNAPSHOT {label} ON d PROPERTIES ('mode' = 'restore')")).await?;
-        assert_eq!(job.get("Status"), "[OK]");
-        assert_eq!(db.protection().await?.get("DrillStatus") == "OK", clears, "{label}");
-        assert_eq!(job.get("Warnings").contains("d.wrong"), !clears, "{job:?}");
-    }
     Ok(())
 }

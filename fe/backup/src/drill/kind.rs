@@ -2,8 +2,8 @@
 
 use super::batch::{self, Part};
 use super::compare::{Compared, Verdict, compare};
-use super::hidden;
 use super::reader::{Query, Reader};
+use super::{hidden, wrong_rows};
 use crate::context::Context;
 use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
@@ -16,11 +16,10 @@ use crate::restore::submit::{choose, sizes};
 use async_trait::async_trait;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_cluster::timeouts::Timeouts;
-use coffer_fe_meta::catalog::drill::{Drill, NOT_COVERED, job_of};
+use coffer_fe_meta::catalog::drill::{Drill, job_of};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
 use coffer_fe_meta::command::{Command, Extension, VerifyChange};
-use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, JobId};
@@ -28,7 +27,7 @@ use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -38,6 +37,8 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 const MAX_LISTED_FAULTS: usize = 50;
 /// Downloads cost money, so a drill gives up on one batch after this many failures instead of retrying until its timeout.
 const MAX_FAILURES: u32 = 6;
+const NOT_COVERED: &str =
+    "The wrong rows of an earlier drill may remain, so drill a full backup of all tables. This drill left out";
 
 /// The state of one drill under one leader.
 pub(crate) struct Drilling {
@@ -88,7 +89,8 @@ impl Drilling {
             .meta
             .view(|state| state.verifications.get(&id).cloned().zip(state.extensions().drills.get(&id).cloned()));
         let (job, drill) = found.ok_or_else(|| gone(id))?;
-        let outcome = Runner { context, shared: self, job: &job, drill }.run().await;
+        let outcome =
+            Runner { context, shared: self, job: &job, drill, known_wrong_rows: None, has_marked: false }.run().await;
         let erased = hidden::erase(context, id).await;
         if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             // A drill opens its repository as RESTORE does, which fails if it is unmounted. A job waits for it instead.
@@ -108,6 +110,9 @@ struct Runner<'a> {
     shared: &'a Drilling,
     job: &'a VerifyJob,
     drill: Drill,
+    /// What an earlier drill has recorded for the snapshot.
+    known_wrong_rows: Option<String>,
+    has_marked: bool,
 }
 
 fn result(drill: Drill) -> VerifyResult {
@@ -150,50 +155,51 @@ impl Runner<'_> {
                 let (checked, failures) = (self.check_batch(&info, &batch).boxed().await, &self.shared.failures);
                 checked.inspect_err(|_| _ = failures.fetch_add(1, Ordering::Relaxed))?;
                 failures.store(0, Ordering::Relaxed);
+                self.mark_wrong_rows(&info).boxed().await;
                 self.drill.next = last.partition.id + 1;
             }
             self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);
             if self.drill.is_done && self.drill.faults == 0 {
                 let drilled = if is_scheduled { &batch } else { &all };
-                self.note_uncovered(&info, drilled, drilled.len() == all.len()).boxed().await?;
-                self.record_reading(&info, drilled).await;
+                self.conclude(&info, drilled, drilled.len() == all.len()).boxed().await?;
             }
             self.save().await?;
         }
         Ok(self.drill)
     }
 
-    /// After a drill has found wrong rows, one of only other partitions must not clear that finding.
-    async fn note_uncovered(
-        &mut self,
-        info: &SnapshotInfo,
-        drilled: &[Part<'_>],
-        is_whole_snapshot: bool,
-    ) -> Result<()> {
-        let (state, repository) = (self.context.meta.view(State::clone), self.job.spec.repository);
-        let Some(database) = self.drill.db.and_then(|db| state.databases.get(&db)) else { return Ok(()) };
-        let record = state.extensions().drilled.get(&database.id).and_then(|records| records.get(&repository));
-        // Frontends with older rules would apply the drill's end differently.
-        if state.rules < CLAIMS || record.is_none_or(|record| !record.had_wrong_rows) {
+    /// Ends a drill that has found no fault in the `drilled` partitions.
+    async fn conclude(&mut self, info: &SnapshotInfo, drilled: &[Part<'_>], is_whole_snapshot: bool) -> Result<()> {
+        // The live rows may be gone by now, or have been restored from this very snapshot.
+        if let Some(problem) = self.known_wrong_rows.take() {
+            self.fault(info.label.clone(), None, problem);
             return Ok(());
         }
-        let listing =
-            async { self.context.open(&self.context.repository(repository)?).await?.overview(Some(&info.label)).await };
-        let (id, (listed, _)) = (info.id()?, within("the repository", listing.boxed()).await?);
-        if is_whole_snapshot && listed.iter().flat_map(|one| &one.summary).any(|one| one.id == id && !one.partial) {
-            return Ok(());
+        let (repository, db) = (self.job.spec.repository, self.drill.db);
+        if let Some(left_out) =
+            wrong_rows::left_out(self.context, repository, db, info, drilled, is_whole_snapshot).await?
+        {
+            self.drill.has_rechecked_database = left_out.is_empty();
+            left_out.into_iter().for_each(|name| self.warn(NOT_COVERED.to_owned(), name, None));
         }
-        let drilled: HashSet<u64> = drilled.iter().map(|part| part.partition.id).collect();
-        for table in database.tables.values() {
-            for partition in table
-                .partitions
-                .values()
-                .filter(|one| one.visible_version > FIRST_VERSION && !drilled.contains(&one.id.0))
-            {
-                self.warn(NOT_COVERED.to_owned(), format!("{}.{}.{}", database.name, table.name, partition.name), None);
-            }
-        }
+        self.record_reading(info, drilled).await;
         Ok(())
+    }
+
+    /// Marks the snapshot and its copies if a batch has had wrong rows.
+    async fn mark_wrong_rows(&mut self, info: &SnapshotInfo) {
+        let Some(partition) = self.drill.damage.iter().find_map(|fault| fault.partitions.first()).cloned() else {
+            return;
+        };
+        if std::mem::replace(&mut self.has_marked, true) {
+            return;
+        }
+        for (repository, error) in wrong_rows::mark(self.context, info, &partition).await {
+            let what = format!(
+                "Repository {repository} may list the snapshot as OK, because it did not record the wrong rows"
+            );
+            self.warn(what, partition.clone(), Some(error.to_string()));
+        }
     }
 
     /// Lets the repository count the `parts` as verified. If it refuses that, the drill has still passed.
@@ -228,6 +234,7 @@ impl Runner<'_> {
                 "Cannot drill snapshot {label}: it has no rows to restore; use the mode full"
             )));
         }
+        self.known_wrong_rows = open.wrong_rows_of(&id).await?;
         let is_own = self.context.meta.view(|state| state.cluster_id == info.cluster_id);
         self.drill.db = self.drill.db.or(is_own.then_some(DbId(info.database_id)));
         let read = async {

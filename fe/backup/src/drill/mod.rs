@@ -7,6 +7,7 @@ pub(crate) mod hidden;
 pub(crate) mod kind;
 mod reader;
 pub(crate) mod scheduled;
+mod wrong_rows;
 
 pub use crate::compat::in_drill::*;
 pub use reader::Query;

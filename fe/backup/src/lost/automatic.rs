@@ -1,6 +1,6 @@
 //! Rebuilds the lost tablets that a repository is proven to have exactly.
 
-use super::plan::{Remedy, found_wrong_rows};
+use super::plan::Remedy;
 use super::submit::{self, Request};
 use crate::context::Context;
 use crate::repository::flush::flush;
@@ -35,7 +35,7 @@ impl Duty for Rebuilds {
             let key = (*db, tablets.len());
             if plan.has_waited(&key, SEARCH_INTERVAL)
                 && state.running_job(*db).is_none()
-                && !found_wrong_rows(state, *db)
+                && !state.found_wrong_rows(*db)
                 && plan.running().count() < MAX_SEARCHES
                 && plan.running().all(|(other, _)| other != db)
             {

@@ -99,7 +99,7 @@ async fn search_in(
         let info = within("the repository", listing.open.read_info(&point.snapshot)).await?;
         let partitions = BTreeSet::from_iter(info.tables.iter().flat_map(|table| &table.partitions).map(|one| one.id));
         let text = format!(
-            "Snapshot {} in repository {name} may have them, but it or its archive is damaged; use REPAIR SNAPSHOT, or drop it",
+            "Snapshot {} in repository {name} may have them, but it or its archive is damaged; use REPAIR SNAPSHOT, RESTORE the table if the damage is in another, or drop the snapshot",
             point.snapshot.label()
         );
         for (.., tablet) in

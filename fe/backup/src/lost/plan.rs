@@ -8,7 +8,7 @@ use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::{BackendId, DbId, TableId, TabletId};
+use coffer_proto::ids::{BackendId, TableId, TabletId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_NAMED_LOADS: usize = 5;
@@ -116,11 +116,6 @@ impl Group<'_> {
             }
         }
     }
-}
-
-/// Whether a drill in any repository has found wrong rows, which later snapshots and copies may share.
-pub(super) fn found_wrong_rows(state: &State, db: DbId) -> bool {
-    state.extensions().drilled.get(&db).is_some_and(|records| records.values().any(|record| record.had_wrong_rows))
 }
 
 /// The job's targets, which have only the lost tablets, and what becomes of each. `usable` are the backends that take replicas.

@@ -1,9 +1,10 @@
 //! Plans the restore of one database's lost tablets, and starts its job.
 
 use super::elsewhere::{Elsewhere, Objections};
-use super::plan::{self, Group, Remedy, found_wrong_rows};
+use super::plan::{self, Group, Remedy};
 use super::search::{self, Lost, Source};
 use crate::context::Context;
+use crate::repository::findings::WRONG_ROWS;
 use crate::repository::points::{Listing, READ_TIMEOUT};
 use crate::restore::submit::donors::cluster_hash;
 use crate::restore::submit::sizes::{self, Sizes};
@@ -23,8 +24,6 @@ use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ALLOW_EMPTY: &str = "allow_empty";
-const WRONG_ROWS: &str =
-    "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY";
 
 /// What happens to some lost tablets of one table.
 #[derive(Debug, Clone, Default)]
@@ -85,7 +84,7 @@ impl Request<'_> {
                 planned.job = Some(self.job(&state, db, &taken, source, &sizes)?);
             }
         }
-        if found_wrong_rows(&state, db) {
+        if state.found_wrong_rows(db) {
             for step in planned.steps.iter_mut().filter(|step| !step.snapshot.is_empty()) {
                 step.message = format!("{}. {WRONG_ROWS}", step.message);
             }
@@ -233,7 +232,7 @@ impl Request<'_> {
             warnings: groups
                 .iter()
                 .map(|group| group.describe(source, now_ms))
-                .chain(found_wrong_rows(state, db).then(|| WRONG_ROWS.to_owned()))
+                .chain(state.found_wrong_rows(db).then(|| WRONG_ROWS.to_owned()))
                 .collect(),
             targets,
         };

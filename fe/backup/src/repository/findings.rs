@@ -10,9 +10,9 @@ use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
-use coffer_repo::SnapshotId;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
+use coffer_repo::{SnapshotId, SnapshotInfo};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// Added to the repository timeout for writing the markers of one listing, which may be thousands.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const WRONG_ROWS: &str =
+    "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY";
 
 /// Damage, gaps and misdated backups that were found but are not recorded yet.
 #[derive(Default)]
@@ -28,10 +30,12 @@ const MARKERS_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) struct Findings {
     /// For the snapshots and segments that a wrong clock dated.
     markers: Vec<Markers>,
-    /// The databases whose archives were replayed. Each knows the records and snapshots that proved unreadable.
+    /// The databases whose archives were replayed or have an unreadable record. Each knows the records and snapshots that proved unreadable.
     replayed: Vec<DatabasePoints>,
     /// Snapshots whose metadata cannot be read, with the error.
     damaged_snapshots: BTreeMap<SnapshotId, String>,
+    /// Whether a restore was refused for damage that only a verification can locate and record.
+    has_other_damage: bool,
     /// By database and schedule id.
     gaps: BTreeMap<(DbId, String), Gap>,
 }
@@ -56,6 +60,7 @@ impl Findings {
     pub(super) fn of_listing(state: &State, repository: RepositoryId, points: &RecoveryPoints) -> Findings {
         let mut findings = Findings { markers: vec![points.new_markers().clone()], ..Findings::default() };
         points.databases().for_each(|database| findings.add_gaps(state, repository, database));
+        findings.replayed.extend(points.databases().filter(|one| one.has_unreadable_records()).cloned());
         findings
     }
 
@@ -69,11 +74,16 @@ impl Findings {
         self.damaged_snapshots.insert(id.clone(), error.message().to_owned());
     }
 
+    pub(crate) fn add_refusal(&mut self, error: &Error) {
+        self.has_other_damage |= error.kind() == ErrorKind::Corrupt;
+    }
+
     pub(crate) fn add(&mut self, other: Findings) {
         self.markers.extend(other.markers);
         self.replayed.extend(other.replayed);
         self.damaged_snapshots.extend(other.damaged_snapshots);
         self.gaps.extend(other.gaps);
+        self.has_other_damage |= other.has_other_damage;
     }
 
     fn add_gaps(&mut self, state: &State, repository: RepositoryId, database: &DatabasePoints) {
@@ -93,13 +103,19 @@ impl Findings {
     /// Stores markers and damage in the repository, so that no listing shows those points as OK. Logs each gap, so that
     /// health reports it and the schedule takes a snapshot. Makes no request if nothing was found.
     pub(crate) async fn record(
-        self,
+        mut self,
         context: &Context,
         repository: &Repository,
         open: &coffer_repo::Repository,
     ) -> Result<Recorded> {
         let (mut recorded, mut writes) = (Recorded::default(), Vec::new());
         if !repository.read_only {
+            for database in &mut self.replayed {
+                if let Err(error) = within("the repository", open.confirm_lost_records(database).boxed()).await {
+                    tracing::warn!(repository = %repository.name, %error, "cannot recheck an unreadable archive record");
+                    break;
+                }
+            }
             writes.extend(
                 self.replayed.iter().map(|database| (Duration::ZERO, open.record_discovered_damage(database).boxed())),
             );
@@ -117,10 +133,11 @@ impl Findings {
                 }
             }
         }
-        if !self.damaged_snapshots.is_empty() || self.replayed.iter().any(DatabasePoints::has_discovered_damage) {
-            let timestamp = recorded.unstored.as_ref().map(|_| timestamp_text(now_ms())).unwrap_or_default();
-            let found = UnrecordedDamage { pack: None, labels: Vec::new(), timestamp };
-            note_damage(context, repository.id, vec![found]).await?;
+        if self.has_other_damage
+            || !self.damaged_snapshots.is_empty()
+            || self.replayed.iter().any(DatabasePoints::has_discovered_damage)
+        {
+            report_in_health(context, repository.id, recorded.unstored.is_none() && !self.has_other_damage).await?;
         }
         for ((db, schedule), Gap { newest_job, reason, warning }) in self.gaps {
             let change = UndoChange::Archive {
@@ -142,6 +159,17 @@ impl Findings {
     }
 }
 
+/// If the damage `is_stored` in the repository, any verification takes over the report. Otherwise only VERIFY REPOSITORY does.
+async fn report_in_health(context: &Context, repository: RepositoryId, is_stored: bool) -> Result<()> {
+    // With full storage, every listing finds the damage again. Its entries must not displace those that name a pack.
+    let is_same = |one: &UnrecordedDamage| one.pack.is_none() && one.labels.is_empty() && !one.timestamp.is_empty();
+    if context.meta.view(|state| state.unrecorded_damage.get(&repository).into_iter().flatten().any(is_same)) {
+        return Ok(());
+    }
+    let timestamp = if is_stored { String::new() } else { timestamp_text(now_ms()) };
+    note_damage(context, repository, vec![UnrecordedDamage { pack: None, labels: Vec::new(), timestamp }]).await
+}
+
 /// Logs damage that no job has found, so that health reports it and backups avoid it until a verification has rechecked it.
 pub(crate) async fn note_damage(
     context: &Context,
@@ -152,6 +180,12 @@ pub(crate) async fn note_damage(
         return Ok(());
     }
     preparatory(context.propose(Extension::Evidence(EvidenceChange::Damage { repository, found }))).await.map(drop)
+}
+
+/// A snapshot that no drill has read may share the wrong rows of another.
+pub(crate) fn wrong_rows_warning(state: &State, info: &SnapshotInfo) -> Option<String> {
+    (state.cluster_id == info.cluster_id && state.found_wrong_rows(DbId(info.database_id)))
+        .then(|| WRONG_ROWS.to_owned())
 }
 
 /// Withdraws the unrecorded damage to the packs of these snapshots that have been put back. Stops at the first that has not.

@@ -77,6 +77,7 @@ pub struct Health {
     pub(crate) unreadable: Unreadable,
     pub(super) lost_tablets: u64,
     pub(super) has_moved: bool,
+    pub(super) has_wrong_rows: bool,
 }
 
 impl Health {
@@ -196,10 +197,11 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
             let text = "No recent backup by this cluster is in a repository";
             findings.push(Finding::new(Status::Unprotected, Cause::Unprotected, text));
             findings.extend(lateness_without_backup(state, database, now_ms));
+            findings.extend(other_damage(state, database, None));
         }
         Some(newest) => {
             findings.extend(integrity(newest));
-            findings.extend(other_damage(state, database, newest));
+            findings.extend(other_damage(state, database, Some(newest)));
             tables_left_out = missing_tables(state, database, &gone, &mut findings);
             // A failure of the whole run is reported once, for the database.
             let working = schedules(state, database).filter(|one| runs::problem(state, one, &database.name).is_none());
@@ -248,6 +250,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         unreadable,
         lost_tablets,
         has_moved,
+        has_wrong_rows: state.found_wrong_rows(database.id),
     }
 }
 
@@ -422,12 +425,17 @@ fn unreachable_repositories(
     schedules(state, database).filter(|schedule| !schedule.paused).filter_map(finding).collect()
 }
 
-/// Findings for damage in the repositories of the newest backup and of the active schedules.
-fn other_damage(state: &State, database: &Database, newest: &Newest) -> Vec<Finding> {
+/// Findings for damage in the repositories of the newest backup and of the active schedules. The repository of a later
+/// backup that seems to be gone counts too, because that backup may have lost its info.
+fn other_damage(state: &State, database: &Database, newest: Option<&Newest>) -> Vec<Finding> {
     let active = schedules(state, database).filter(|schedule| !schedule.paused);
-    let mut used: BTreeSet<_> =
-        active.flat_map(|one| repositories(state, one)).chain([newest.backup.repository]).collect();
-    if integrity(newest).is_some_and(|finding| finding.status == Status::Damaged) {
+    let found = newest.map(|newest| &newest.backup);
+    let later = candidates(state, database).into_iter().take_while(|backup| Some(backup) != found);
+    let mut used = BTreeSet::from_iter(later.chain(found.cloned()).map(|backup| backup.repository));
+    used.extend(active.flat_map(|one| repositories(state, one)));
+    if let Some(newest) = newest
+        && integrity(newest).is_some_and(|finding| finding.status == Status::Damaged)
+    {
         used.remove(&newest.backup.repository);
     }
     let finding = |id: &RepositoryId| {

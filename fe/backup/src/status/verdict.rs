@@ -47,6 +47,9 @@ pub fn of(health: &Health) -> (Verdict, &'static str) {
     }
     // The jobs that wait for a backend are not the problem.
     let causes = health.causes();
+    if health.has_wrong_rows && !causes.contains(&Cause::Unavailable) {
+        return (Verdict::AtRisk, "take a full backup of all tables and drill it, because a drill found wrong rows");
+    }
     let worst = causes
         .get(&Cause::Unavailable)
         .into_iter()

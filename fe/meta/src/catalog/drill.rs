@@ -8,9 +8,6 @@ use std::collections::BTreeMap;
 
 /// The schedule property that turns on drills.
 pub const DRILL_EVERY: &str = "drill_every";
-/// A key of [`Drill::uncompared`]. A drill that has it does not clear [`DrillRecord::had_wrong_rows`].
-pub const NOT_COVERED: &str =
-    "The wrong rows of an earlier drill may remain, so drill a full backup of all tables. This drill left out";
 /// The schedule property that limits the disk space of a drill.
 pub const DRILL_SPACE_LIMIT: &str = "drill_space_limit";
 /// No statement can create a database whose name starts with an underscore.
@@ -56,6 +53,9 @@ pub struct Drill {
     pub faults: u64,
     pub damage: Vec<DamagedObject>,
     pub first_faulty: Option<u64>,
+    /// Whether it has covered the whole database after an earlier drill found wrong rows. False before feature version 17.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rechecked_database: bool,
 }
 
 /// What the drills of one database in one repository have shown. It outlives their jobs.

@@ -156,7 +156,7 @@ impl Search<'_> {
         let (mut database, mut findings) = (database.clone(), Findings::default());
         let found = within_more("the repository", READ_TIMEOUT, self.best(&mut database, rules).boxed()).await;
         findings.add_replay(&self.listing.state, self.listing.repository.id, database);
-        (found, findings)
+        (found.inspect_err(|error| findings.add_refusal(error)), findings)
     }
 
     async fn best(&self, database: &mut DatabasePoints, rules: Rules<'_>) -> Result<Found> {

@@ -1,0 +1,73 @@
+//! What follows when a drill has found wrong rows.
+
+use crate::drills::{DRILL, drill, forge_default};
+use crate::incremental_support::{Database, Site};
+use anyhow::Result;
+use coffer_tests::Outcome;
+
+/// A database whose snapshot `s` has a wrong value in the table `wrong`.
+async fn forged(site: &Site) -> Result<Database<'_>> {
+    let mut db = site.database("d").await?;
+    db.create_table("wrong", "DUPLICATE").await?;
+    db.run("INSERT INTO wrong VALUES (1, 1, 1, 1)").await?;
+    db.run("ALTER TABLE wrong ADD COLUMN e INT DEFAULT '707'").await?;
+    db.load("t", 1).await?;
+    db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
+    forge_default(&db).map(|()| db)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    for (label, tables, clears) in [("part", "EXCLUDE (wrong)", false), ("whole", "", true)] {
+        db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {tables} PROPERTIES ('type' = 'full', 'wait' = 'true')"))
+            .await?;
+        let job = drill(&db, &format!("VERIFY SNAPSHOT {label} ON d PROPERTIES ('mode' = 'restore')")).await?;
+        assert_eq!(job.get("Status"), "[OK]");
+        assert_eq!(db.protection().await?.get("DrillStatus") == "OK", clears, "{label}");
+        assert_eq!(job.get("Warnings").contains("d.wrong"), !clears, "{job:?}");
+        assert_eq!(db.protection().await?.get("Advice").contains("drill it"), !clears, "{label}");
+        db.run(&format!("RESTORE SNAPSHOT {label}.{label} FROM d")).await?;
+        let job = db.sql().job_finished(&format!("SHOW RESTORE FROM {label}")).await?;
+        assert_eq!(job.get("Warnings").contains("found wrong rows"), !clears, "{job:?}");
+    }
+    db.run("DROP SNAPSHOT s ON d").await?;
+    assert_eq!(drill(&db, "VERIFY REPOSITORY d").await?.get("Status"), "[OK]");
+    assert_eq!(db.protection().await?.get("Status"), "OK");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_with_wrong_rows_stays_damaged_in_every_copy_and_for_every_cluster() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    let create = |name: &str| db.create_repository.replace("REPOSITORY d ", &format!("REPOSITORY {name} "));
+    let copy_to = async |name: &str| {
+        db.run(&create(name)).await?;
+        db.run(&format!("COPY SNAPSHOT s FROM d TO {name}")).await?;
+        db.sql().job_finished("SHOW COPY").await
+    };
+    copy_to("early").await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    assert_eq!(db.show_snapshot("s").await?.get("State"), "DAMAGED");
+    copy_to("late").await?;
+
+    db.run("TRUNCATE TABLE wrong").await?;
+    for statement in [DRILL, "VERIFY SNAPSHOT s ON d", "REPAIR SNAPSHOT s ON d", "VERIFY REPOSITORY early"] {
+        let job = drill(&db, statement).await?;
+        assert!(job.get("Status").starts_with("[CORRUPT") && job.get("Damage").contains("wrong rows"), "{job:?}");
+    }
+
+    let other = site.peer().await?;
+    let mut sql = other.cluster.sql();
+    for name in ["d", "early", "late"] {
+        sql.run(&create(name)).await?;
+        assert_eq!(sql.query(&format!("SHOW SNAPSHOT ON {name}")).await?[0].get("State"), "DAMAGED", "{name}");
+        sql.run(&format!("RESTORE SNAPSHOT {name}.s FROM {name}")).await?;
+        let job = sql.job_finished(&format!("SHOW RESTORE FROM {name}")).await?;
+        assert!(job.get("Warnings").contains("wrong rows in d.wrong"), "{job:?}");
+    }
+    Ok(())
+}
