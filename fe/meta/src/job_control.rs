@@ -54,6 +54,12 @@ impl State {
         self.resilience.drilled.get(&db).is_some_and(|records| records.values().any(|record| record.had_wrong_rows))
     }
 
+    /// Whether a snapshot with this timestamp may share such rows. It may if it is older than the one that cleared the finding.
+    pub fn may_have_wrong_rows(&self, db: DbId, timestamp: &str) -> bool {
+        let mut records = self.resilience.drilled.get(&db).into_iter().flat_map(|records| records.values());
+        records.any(|record| record.had_wrong_rows || timestamp < record.suspect_before.as_str())
+    }
+
     /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused, but
     /// halted manual ones do not take its place.
     pub fn has_room_for_drill(&self, is_scheduled: bool) -> bool {

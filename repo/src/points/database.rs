@@ -4,6 +4,7 @@ use super::compute;
 use super::model::{Markers, Marks, RecoveryPoint, Stored, Surveyed};
 use crate::archive::Ending;
 use crate::archive::segment::Damage;
+use crate::format::health::WRONG_ROWS;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::view::list::Listed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,6 +107,11 @@ impl DatabasePoints {
     /// The segments that end at an unreadable record. One that this cluster is writing is reported as a gap instead.
     pub(super) fn shortened_segments(&self) -> impl Iterator<Item = &Surveyed> {
         self.segments.iter().filter(|one| one.unreadable.is_some() && !one.is_open)
+    }
+
+    /// Whether a drill has found wrong rows in any of its snapshots.
+    pub fn has_wrong_rows(&self) -> bool {
+        self.points.iter().flat_map(|point| &point.damage).any(|damage| damage.starts_with(WRONG_ROWS))
     }
 
     /// The points, by start.

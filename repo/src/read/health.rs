@@ -42,6 +42,8 @@ pub(crate) struct Health {
     pub(crate) drilled: BTreeMap<SnapshotId, Drilled>,
     /// For an unverified snapshot, since when each job of a continuous verification has read its manifests.
     pub(crate) covered_ms: BTreeMap<SnapshotId, u64>,
+    /// The labels of all snapshots with wrong rows, wanted or not.
+    pub(crate) wrong_labels: BTreeSet<String>,
     /// The records that the next write replaces.
     sources: BTreeSet<Checksum>,
     /// The corrupt records. They are not deleted, because they show that earlier findings may have been lost.
@@ -88,6 +90,8 @@ impl Health {
         let current = records.into_iter().filter(|(name, _)| !replaced.contains(name));
         for record in current.filter_map(|(_, record)| record) {
             health.packs.extend(record.packs.iter().map(|damage| (damage.pack, damage.clone())));
+            let wrong = record.snapshots.iter().filter(|entry| entry.health.wrong_rows().is_some());
+            health.wrong_labels.extend(wrong.map(|entry| entry.snapshot.label().to_owned()));
             for entry in record.snapshots.iter().filter(|entry| wanted.has(&entry.snapshot)) {
                 if let Some(ms) = entry.covered_ms {
                     let known = health.covered_ms.entry(entry.snapshot.clone()).or_default();

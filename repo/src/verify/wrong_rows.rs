@@ -3,10 +3,12 @@
 use super::inventory::Inventory;
 use super::report::Finding;
 use crate::format::health::WRONG_ROWS;
+use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
 use crate::read::health::{Health, Wanted};
 use crate::repository::Repository;
 use coffer_stdx::Result;
+use std::collections::BTreeSet;
 
 impl Repository {
     /// Lists the snapshot as damaged until it is dropped. `partition` names one that has wrong rows. Idempotent.
@@ -20,6 +22,17 @@ impl Repository {
             "{WRONG_ROWS} in {partition}, which REPAIR cannot correct. Take a full backup, drill that, and drop this snapshot"
         ));
         self.write_health(&mut health).await
+    }
+
+    /// Whether any snapshot of the same database as `info` is marked.
+    pub async fn has_wrong_rows_in_database(&self, info: &SnapshotInfo) -> Result<bool> {
+        let labels = self.recorded_health(Wanted::Only(&BTreeSet::new())).await?.wrong_labels;
+        if labels.is_empty() {
+            return Ok(false);
+        }
+        let listed = self.summaries(labels.into_iter().collect()).await?;
+        let mut marked = listed.iter().filter(|one| one.health.wrong_rows().is_some()).flat_map(|one| &one.summary);
+        Ok(marked.any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
     }
 
     /// What [`Repository::record_wrong_rows`] has stored for the snapshot.

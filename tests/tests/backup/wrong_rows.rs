@@ -4,6 +4,7 @@ use crate::drills::{DRILL, drill, forge_default};
 use crate::incremental_support::{Database, Site};
 use anyhow::Result;
 use coffer_tests::Outcome;
+use coffer_tests::mysql::Sql;
 
 /// A database whose snapshot `s` has a wrong value in the table `wrong`.
 async fn forged(site: &Site) -> Result<Database<'_>> {
@@ -12,8 +13,14 @@ async fn forged(site: &Site) -> Result<Database<'_>> {
     db.run("INSERT INTO wrong VALUES (1, 1, 1, 1)").await?;
     db.run("ALTER TABLE wrong ADD COLUMN e INT DEFAULT '707'").await?;
     db.load("t", 1).await?;
+    db.run("BACKUP SNAPSHOT d.older TO d PROPERTIES ('wait' = 'true')").await?;
     db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
     forge_default(&db).map(|()| db)
+}
+
+async fn restore_warns(sql: &mut Sql, label: &str) -> Result<bool> {
+    sql.run(&format!("RESTORE SNAPSHOT {label}.{label} FROM d")).await?;
+    Ok(sql.job_finished(&format!("SHOW RESTORE FROM {label}")).await?.get("Warnings").contains("found wrong rows"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,6 +28,9 @@ async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
     let site = Site::small().await?;
     let db = forged(&site).await?;
     assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    // A snapshot's timestamp has whole seconds.
+    let second = db.sql().scalar("SELECT now()").await?;
+    while db.sql().scalar("SELECT now()").await? == second {}
     for (label, tables, clears) in [("part", "EXCLUDE (wrong)", false), ("whole", "", true)] {
         db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {tables} PROPERTIES ('type' = 'full', 'wait' = 'true')"))
             .await?;
@@ -29,13 +39,12 @@ async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
         assert_eq!(db.protection().await?.get("DrillStatus") == "OK", clears, "{label}");
         assert_eq!(job.get("Warnings").contains("d.wrong"), !clears, "{job:?}");
         assert_eq!(db.protection().await?.get("Advice").contains("drill it"), !clears, "{label}");
-        db.run(&format!("RESTORE SNAPSHOT {label}.{label} FROM d")).await?;
-        let job = db.sql().job_finished(&format!("SHOW RESTORE FROM {label}")).await?;
-        assert_eq!(job.get("Warnings").contains("found wrong rows"), !clears, "{job:?}");
+        assert!(db.protection().await?.get("Cause").contains("DAMAGED"), "{label}");
     }
     db.run("DROP SNAPSHOT s ON d").await?;
     assert_eq!(drill(&db, "VERIFY REPOSITORY d").await?.get("Status"), "[OK]");
     assert_eq!(db.protection().await?.get("Status"), "OK");
+    assert!(restore_warns(&mut db.sql(), "older").await? && !restore_warns(&mut db.sql(), "whole").await?);
     Ok(())
 }
 
@@ -64,10 +73,47 @@ async fn a_snapshot_with_wrong_rows_stays_damaged_in_every_copy_and_for_every_cl
     let mut sql = other.cluster.sql();
     for name in ["d", "early", "late"] {
         sql.run(&create(name)).await?;
-        assert_eq!(sql.query(&format!("SHOW SNAPSHOT ON {name}")).await?[0].get("State"), "DAMAGED", "{name}");
+        assert_eq!(
+            sql.query(&format!("SHOW SNAPSHOT ON {name} WHERE SNAPSHOT = 's'")).await?[0].get("State"),
+            "DAMAGED",
+            "{name}"
+        );
         sql.run(&format!("RESTORE SNAPSHOT {name}.s FROM {name}")).await?;
         let job = sql.job_finished(&format!("SHOW RESTORE FROM {name}")).await?;
         assert!(job.get("Warnings").contains("wrong rows in d.wrong"), "{job:?}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_warns_about_the_other_snapshots_of_the_database() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.run("BACKUP SNAPSHOT d.later TO d PROPERTIES ('wait' = 'true')").await?;
+    db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
+    let other = site.peer().await?;
+    let mut sql = other.cluster.sql();
+    sql.run(&db.create_repository).await?;
+    let changes = format!("{:?}", sql.table("RESTORE ALL DATABASES FROM d").await?);
+    assert!(changes.contains("snapshot later") && changes.contains("found wrong rows"), "{changes}");
+    assert!(restore_warns(&mut sql, "older").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_rows_in_a_copy_stop_retention_and_outlive_its_repository() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    db.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
+    db.run("COPY SNAPSHOT s FROM d TO far").await?;
+    db.sql().job_finished("SHOW COPY").await?;
+    assert!(drill(&db, &DRILL.replace("ON d", "ON far")).await?.get("Status").starts_with("[CORRUPT"));
+    assert!(format!("{:?}", db.protection().await?).contains("repository far may have wrong rows"));
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+    db.run_schedule().await?;
+    db.wait_for_schedule(|row| row.get("LastError").contains("were kept, because a drill found wrong rows")).await?;
+    db.run("DROP REPOSITORY far").await?;
+    assert!(format!("{:?}", db.protection().await?).contains("repository d may have wrong rows"));
     Ok(())
 }

@@ -7,7 +7,7 @@ mod definition;
 pub(crate) mod locate;
 
 use crate::context::Context;
-use crate::repository::findings::wrong_rows_warning;
+use crate::repository::wrong_rows;
 use crate::restore::submit::choose;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::attachment::Attachment;
@@ -42,7 +42,8 @@ pub async fn attach(context: &Context, statement: &AttachSnapshot) -> Result<Vec
     })?;
     let open = within(REPOSITORY, context.open(&repository)).await?;
     let (info, meta, mut warnings) = within(REPOSITORY, read(&open, statement, timestamp)).await?;
-    warnings.extend(context.meta.view(|state| wrong_rows_warning(state, &info)));
+    context.meta.view(|state| wrong_rows::warn_if_known(state, &info, &mut warnings));
+    wrong_rows::warn_if_marked(&open, &info, &mut warnings).await?;
     let attachment = Attachment {
         repository: repository.id,
         label: info.label.clone(),

@@ -2,9 +2,11 @@
 
 use super::batch::Part;
 use crate::context::Context;
+use crate::repository::findings::{note_damage, report_in_health};
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
+use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
@@ -30,11 +32,18 @@ async fn mark_in(context: &Context, repository: &Repository, info: &SnapshotInfo
         Err(error) if error.kind() == ErrorKind::NotFound => false,
         read => read.map(|found| found.pack_prefix == info.pack_prefix && found.meta == info.meta)?,
     };
-    match (is_same, repository.read_only) {
-        (false, _) => Ok(()),
-        (true, true) => Err(Error::denied("the repository is READ ONLY")),
-        (true, false) => open.record_wrong_rows(&id, partition).await,
+    if !is_same {
+        return Ok(());
     }
+    if repository.read_only {
+        return Err(Error::denied("the repository is READ ONLY"));
+    }
+    if let Err(error) = open.record_wrong_rows(&id, partition).await {
+        let found =
+            UnrecordedDamage { pack: None, labels: vec![info.label.clone()], timestamp: info.timestamp.clone() };
+        return note_damage(context, repository.id, vec![found]).await.and(Err(error));
+    }
+    report_in_health(context, repository.id, true).await
 }
 
 /// The names of the partitions that keep a drill from clearing an earlier finding; `None` if there is no such finding.

@@ -10,9 +10,9 @@ use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use coffer_repo::SnapshotId;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
-use coffer_repo::{SnapshotId, SnapshotInfo};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
@@ -21,8 +21,6 @@ use std::time::Duration;
 
 /// Added to the repository timeout for writing the markers of one listing, which may be thousands.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(600);
-pub(crate) const WRONG_ROWS: &str =
-    "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY";
 
 /// Damage, gaps and misdated backups that were found but are not recorded yet.
 #[derive(Default)]
@@ -160,7 +158,7 @@ impl Findings {
 }
 
 /// If the damage `is_stored` in the repository, any verification takes over the report. Otherwise only VERIFY REPOSITORY does.
-async fn report_in_health(context: &Context, repository: RepositoryId, is_stored: bool) -> Result<()> {
+pub(crate) async fn report_in_health(context: &Context, repository: RepositoryId, is_stored: bool) -> Result<()> {
     // With full storage, every listing finds the damage again. Its entries must not displace those that name a pack.
     let is_same = |one: &UnrecordedDamage| one.pack.is_none() && one.labels.is_empty() && !one.timestamp.is_empty();
     if context.meta.view(|state| state.unrecorded_damage.get(&repository).into_iter().flatten().any(is_same)) {
@@ -180,12 +178,6 @@ pub(crate) async fn note_damage(
         return Ok(());
     }
     preparatory(context.propose(Extension::Evidence(EvidenceChange::Damage { repository, found }))).await.map(drop)
-}
-
-/// A snapshot that no drill has read may share the wrong rows of another.
-pub(crate) fn wrong_rows_warning(state: &State, info: &SnapshotInfo) -> Option<String> {
-    (state.cluster_id == info.cluster_id && state.found_wrong_rows(DbId(info.database_id)))
-        .then(|| WRONG_ROWS.to_owned())
 }
 
 /// Withdraws the unrecorded damage to the packs of these snapshots that have been put back. Stops at the first that has not.

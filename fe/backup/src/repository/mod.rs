@@ -18,6 +18,7 @@ pub(crate) mod prune_advice;
 pub mod removal;
 pub(crate) mod weakening;
 pub mod windows;
+pub(crate) mod wrong_rows;
 
 pub use protection::hide_master_key;
 

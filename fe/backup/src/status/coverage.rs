@@ -303,13 +303,17 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     }
     for copy in copies(state, database).iter().filter(|copy| gone.contains(copy)) {
         let repository = &state.repositories[&copy.repository].name;
-        let text =
-            format!("The copy of {} in repository {repository} is gone or unreadable; use COPY SNAPSHOT", copy.label);
+        let text = format!(
+            "The copy of {} in repository {repository} is gone or damaged; see SHOW SNAPSHOT, and use COPY SNAPSHOT if the original is intact",
+            copy.label
+        );
         found.push(Finding::new(Status::Warning, Cause::Incomplete, text));
     }
     if let Some(error) = drills::last_drill(state, database.id).and_then(|record| record.error.as_ref()) {
         found.push(Finding::new(Status::Warning, Cause::Failing, format!("A restore drill failed: {}", error.message)));
     }
+    found
+        .extend(drills::wrong_rows(state, database.id).map(|text| Finding::new(Status::Warning, Cause::Failing, text)));
     let mut drilled = schedules(state, database)
         .filter(|one| one.spec.properties.contains_key(DRILL_EVERY))
         .flat_map(|one| repositories(state, one));

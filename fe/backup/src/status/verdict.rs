@@ -48,7 +48,10 @@ pub fn of(health: &Health) -> (Verdict, &'static str) {
     // The jobs that wait for a backend are not the problem.
     let causes = health.causes();
     if health.has_wrong_rows && !causes.contains(&Cause::Unavailable) {
-        return (Verdict::AtRisk, "take a full backup of all tables and drill it, because a drill found wrong rows");
+        return (
+            Verdict::AtRisk,
+            "take a full backup of all tables and drill it in each repository that may have wrong rows",
+        );
     }
     let worst = causes
         .get(&Cause::Unavailable)
@@ -66,9 +69,10 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
     use Verdict::{AtRisk, Check};
     match cause {
         Cause::Unavailable => (AtRisk, "bring back the backend or its disk, or see EXPLAIN RESTORE LOST TABLETS"),
-        Cause::Damaged => {
-            (AtRisk, "run VERIFY REPOSITORY and see SHOW VERIFY, then run REPAIR SNAPSHOT or take a full backup")
-        }
+        Cause::Damaged => (
+            AtRisk,
+            "run VERIFY REPOSITORY and see SHOW VERIFY, then run REPAIR SNAPSHOT, COPY it back, or take a full backup and drop the damaged one",
+        ),
         Cause::SetAside => (AtRisk, "load the rows that are set aside into a table, or dismiss them"),
         Cause::Unwritable => {
             (AtRisk, "free space with DROP SNAPSHOT and PRUNE, or restore access; see SHOW REPOSITORIES")

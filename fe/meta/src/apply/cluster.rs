@@ -148,7 +148,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     state.repository_health.remove(&repository);
     super::backup_log::repository_dropped(state, repository);
     state.resilience.locks.remove(&repository);
-    state.resilience.drilled.values_mut().for_each(|records| _ = records.remove(&repository));
+    super::drill_outcome::repository_dropped(state, repository);
     state.unrecorded_damage.remove(&repository);
     Ok(Outcome::Done)
 }

@@ -6,6 +6,7 @@ use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
 use crate::feature_version;
 use crate::state::State;
+use coffer_proto::ids::RepositoryId;
 
 pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
     state.resilience.drilled.retain(|db, _| state.databases.contains_key(db));
@@ -32,6 +33,9 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             let has_compared_all = drill.rows_compared == drill.rows_restored
                 && (drill.has_rechecked_database || state.rules < feature_version::CLAIMS);
             if drill.timestamp >= record.failed_timestamp && (!record.had_wrong_rows || has_compared_all) {
+                if record.had_wrong_rows && state.rules >= feature_version::CLAIMS {
+                    record.suspect_before = drill.timestamp.clone().max(std::mem::take(&mut record.suspect_before));
+                }
                 (record.error, record.had_wrong_rows) = (None, false);
             }
             record.next = if drill.schedule.is_some() { drill.next } else { record.next };
@@ -42,6 +46,27 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
     record.failed_timestamp = drill.timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
     record.had_wrong_rows |= drill.damage.iter().any(|fault| !fault.partitions.is_empty());
     record.next = drill.first_faulty.unwrap_or(record.next);
+}
+
+/// A finding of wrong rows passes to the other repositories with backups of the database, because they may share the rows.
+pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
+    for db in Vec::from_iter(state.resilience.drilled.keys().copied()) {
+        let Some(old) = state.resilience.drilled.get_or_default(db).remove(&dropped) else { continue };
+        if state.rules < feature_version::CLAIMS || !old.had_wrong_rows && old.suspect_before.is_empty() {
+            continue;
+        }
+        let others = state.repositories.values().filter(|one| !state.past_backups(db, one).is_empty());
+        for other in Vec::from_iter(others.map(|one| one.id)) {
+            let record = state.resilience.drilled.get_or_default(db).entry(other).or_default();
+            record.suspect_before = old.suspect_before.clone().max(std::mem::take(&mut record.suspect_before));
+            // A drill of a later snapshot may have cleared the same finding there.
+            if old.had_wrong_rows && record.suspect_before <= old.failed_timestamp {
+                (record.had_wrong_rows, record.error) = (true, old.error.clone());
+                record.failed_timestamp =
+                    old.failed_timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -74,6 +74,9 @@ pub struct DrillRecord {
     pub(crate) failed_timestamp: String,
     /// While this is set, retention keeps all snapshots of the database.
     pub had_wrong_rows: bool,
+    /// The timestamp of the snapshot whose drill last cleared `had_wrong_rows`. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) suspect_before: String,
     /// When the last scheduled drill ended, and where the next one starts.
     pub scheduled_ms: Option<u64>,
     pub next: u64,

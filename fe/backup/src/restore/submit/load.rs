@@ -6,6 +6,7 @@ use super::select::{Selected, SelectedView};
 use super::{select, sizes};
 use crate::context::Context;
 use crate::repository::findings::Findings;
+use crate::repository::wrong_rows;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{numbered, within};
 use coffer_fe_cluster::timeouts::Timeouts;
@@ -49,11 +50,15 @@ pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>)
     };
     let loaded = load_from(open.clone(), &context.config, request, &mut findings).boxed().await;
     findings.record(context, &repository, &open).boxed().await?;
-    if loaded.as_ref().is_ok_and(|loaded| loaded.contents.is_some()) {
+    let mut loaded = loaded?;
+    let (info, warnings) = (&loaded.info, &mut loaded.request.warnings);
+    context.meta.view(|state| wrong_rows::warn_if_known(state, info, warnings));
+    wrong_rows::warn_if_marked(&open, info, warnings).await?;
+    if loaded.contents.is_some() {
         // A new leader must not take the standby's tablets for lost.
         context.live_backends().await;
     }
-    loaded
+    Ok(loaded)
 }
 
 /// Like [`load`], but only reads.

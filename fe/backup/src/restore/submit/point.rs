@@ -24,6 +24,7 @@ use super::shortfall::Shortfall;
 use crate::dating::Dating;
 use crate::repository::findings::Findings;
 use crate::repository::points::{Listing, READ_TIMEOUT};
+use crate::repository::wrong_rows;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
@@ -183,6 +184,9 @@ impl Search<'_> {
         };
         shortfall.check_not_foreign(&self.listing.later_state)?;
         found.warnings.extend(shortfall.judge()?);
+        if database.has_wrong_rows() {
+            wrong_rows::warn(&mut found.warnings);
+        }
         if self.is_exact {
             shortfall.check_exact()?;
         }

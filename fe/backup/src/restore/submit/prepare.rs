@@ -10,7 +10,6 @@ use super::select::{Selected, SelectedView};
 use super::{leftovers, plan, readers, sizes, warnings};
 use crate::context::Context;
 use crate::repository::details;
-use crate::repository::findings::wrong_rows_warning;
 use crate::submit::simulate;
 use coffer_fe_cluster::backends::Replica;
 use coffer_fe_meta::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
@@ -89,7 +88,7 @@ impl Loaded<'_> {
         let target = if is_recovery { target.refreshed(&catalog) } else { target };
         let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
         let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
-        warnings.extend(yielding_backup(&catalog, db, label)?.into_iter().chain(wrong_rows_warning(&catalog, &info)));
+        warnings.extend(yielding_backup(&catalog, db, label)?);
         warnings.extend(past.iter().flat_map(|past| leftovers::warnings(past, objects, &selected, database, &options)));
         if !is_recovery && contents.is_none() {
             warnings.extend(cutover_warning(&role, &info.database));

@@ -10,7 +10,7 @@
 
 use super::series::{Candidate, Integrity};
 use crate::dating::{Date, EXPLANATIONS};
-use crate::schedule::destination::{Destination, Role};
+use crate::schedule::destination::Destination;
 use crate::schedule::policy::Period;
 use crate::schedule::timing::{seconds, to_local};
 use coffer_fe_meta::catalog::schedule::Success;
@@ -421,15 +421,9 @@ pub(super) fn check_found_damage(newest: &Success, found: &Finding) -> Error {
     ))
 }
 
-/// After a drill in either of the schedule's repositories has found wrong rows, an older snapshot may be the last with
-/// the right ones.
-pub(super) fn drill_found_wrong_rows(
-    Destination { state, schedule, .. }: Destination<'_>,
-    database: &str,
-) -> Option<Error> {
-    let drills = state.extensions().drilled.get(&state.find_database(database)?.id)?;
-    let drill_in = |role| drills.get(&Destination::find(state, &schedule.id, role)?.repository().ok()?.id);
-    [Role::First, Role::Copy].into_iter().filter_map(drill_in).any(|drill| drill.had_wrong_rows).then(|| {
+/// After a drill has found wrong rows, an older snapshot may be the last with the right ones.
+pub(super) fn drill_found_wrong_rows(Destination { state, .. }: Destination<'_>, database: &str) -> Option<Error> {
+    state.found_wrong_rows(state.find_database(database)?.id).then(|| {
         Error::corrupt(format!(
             "older snapshots of database '{database}' were kept, because a drill found wrong rows; take a full backup and drill that"
         ))
