@@ -18,6 +18,13 @@ async fn forged(site: &Site) -> Result<Database<'_>> {
     forge_default(&db).map(|()| db)
 }
 
+/// A snapshot's timestamp has whole seconds.
+async fn next_second(db: &Database<'_>) -> Outcome {
+    let second = db.sql().scalar("SELECT now()").await?;
+    while db.sql().scalar("SELECT now()").await? == second {}
+    Ok(())
+}
+
 async fn restore_warns(sql: &mut Sql, label: &str) -> Result<bool> {
     sql.run(&format!("RESTORE SNAPSHOT {label}.{label} FROM d")).await?;
     Ok(sql.job_finished(&format!("SHOW RESTORE FROM {label}")).await?.get("Warnings").contains("found wrong rows"))
@@ -28,9 +35,7 @@ async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
     let site = Site::small().await?;
     let db = forged(&site).await?;
     assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-    // A snapshot's timestamp has whole seconds.
-    let second = db.sql().scalar("SELECT now()").await?;
-    while db.sql().scalar("SELECT now()").await? == second {}
+    next_second(&db).await?;
     for (label, tables, clears) in [("part", "EXCLUDE (wrong)", false), ("whole", "", true)] {
         db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {tables} PROPERTIES ('type' = 'full', 'wait' = 'true')"))
             .await?;
@@ -114,6 +119,26 @@ async fn wrong_rows_in_a_copy_stop_retention_and_outlive_its_repository() -> Out
     db.run_schedule().await?;
     db.wait_for_schedule(|row| row.get("LastError").contains("were kept, because a drill found wrong rows")).await?;
     db.run("DROP REPOSITORY far").await?;
-    assert!(format!("{:?}", db.protection().await?).contains("repository d may have wrong rows"));
+    assert!(format!("{:?}", db.protection().await?).contains("dropped repository had wrong rows"));
+
+    next_second(&db).await?;
+    db.run("BACKUP SNAPSHOT d.whole TO d PROPERTIES ('type' = 'full', 'wait' = 'true')").await?;
+    assert_eq!(drill(&db, &DRILL.replace(" s ", " whole ")).await?.get("Status"), "[OK]");
+    let health = db.protection().await?;
+    assert!(health.get("DrillStatus") == "OK" && format!("{health:?}").contains("schedule d may share"), "{health:?}");
+    db.run_schedule().await?;
+    assert!(!format!("{:?}", db.protection().await?).contains("schedule d may share"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attaching_the_repository_again_does_not_clear_wrong_rows() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.run("DROP REPOSITORY d").await?;
+    db.run(&db.create_repository).await?;
+    db.run("BACKUP SNAPSHOT d.later TO d PROPERTIES ('wait' = 'true')").await?;
+    assert_eq!(db.protection().await?.get("Verdict"), "AT_RISK");
     Ok(())
 }

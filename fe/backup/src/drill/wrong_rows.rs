@@ -57,9 +57,8 @@ pub(super) async fn left_out(
 ) -> Result<Option<Vec<String>>> {
     let state = context.meta.view(State::clone);
     let Some(database) = db.and_then(|db| state.databases.get(&db)) else { return Ok(None) };
-    let record = state.extensions().drilled.get(&database.id).and_then(|records| records.get(&repository));
     // Frontends with older rules would apply the drill's end differently.
-    if state.rules < CLAIMS || record.is_none_or(|record| !record.had_wrong_rows) {
+    if state.rules < CLAIMS || !state.found_wrong_rows(database.id) {
         return Ok(None);
     }
     let listing = async { context.open(&context.repository(repository)?).await?.overview(Some(&info.label)).await };

@@ -314,6 +314,9 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     }
     found
         .extend(drills::wrong_rows(state, database.id).map(|text| Finding::new(Status::Warning, Cause::Failing, text)));
+    found.extend(schedules(state, database).filter_map(|schedule| {
+        Some(Finding::new(Status::Warning, Cause::Incomplete, drills::suspect_backup(state, schedule, database)?))
+    }));
     let mut drilled = schedules(state, database)
         .filter(|one| one.spec.properties.contains_key(DRILL_EVERY))
         .flat_map(|one| repositories(state, one));

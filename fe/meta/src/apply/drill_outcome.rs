@@ -1,6 +1,6 @@
 //! How the result of a restore drill reaches its database.
 
-use crate::catalog::drill::Drill;
+use crate::catalog::drill::{Drill, DrillRecord};
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
@@ -33,12 +33,18 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             let has_compared_all = drill.rows_compared == drill.rows_restored
                 && (drill.has_rechecked_database || state.rules < feature_version::CLAIMS);
             if drill.timestamp >= record.failed_timestamp && (!record.had_wrong_rows || has_compared_all) {
-                if record.had_wrong_rows && state.rules >= feature_version::CLAIMS {
-                    record.suspect_before = drill.timestamp.clone().max(std::mem::take(&mut record.suspect_before));
-                }
-                (record.error, record.had_wrong_rows) = (None, false);
+                clear(record, drill);
             }
             record.next = if drill.schedule.is_some() { drill.next } else { record.next };
+            // A drill in any repository clears the finding of a dropped one.
+            for (id, record) in state.resilience.drilled.get_or_default(db) {
+                if has_compared_all
+                    && !state.repositories.contains_key(id)
+                    && drill.timestamp >= record.failed_timestamp
+                {
+                    clear(record, drill);
+                }
+            }
             return;
         }
     };
@@ -48,23 +54,27 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
     record.next = drill.first_faulty.unwrap_or(record.next);
 }
 
-/// A finding of wrong rows passes to the other repositories with backups of the database, because they may share the rows.
+fn clear(record: &mut DrillRecord, drill: &Drill) {
+    if record.had_wrong_rows && drill.has_rechecked_database {
+        record.suspect_before = drill.timestamp.clone().max(std::mem::take(&mut record.suspect_before));
+    }
+    (record.error, record.had_wrong_rows) = (None, false);
+}
+
+/// A finding of wrong rows outlives its repository, because copies share the rows and the location may be attached again.
 pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
-    for db in Vec::from_iter(state.resilience.drilled.keys().copied()) {
-        let Some(old) = state.resilience.drilled.get_or_default(db).remove(&dropped) else { continue };
-        if state.rules < feature_version::CLAIMS || !old.had_wrong_rows && old.suspect_before.is_empty() {
+    for records in state.resilience.drilled.values_mut() {
+        let Some(DrillRecord { error, failed_timestamp, had_wrong_rows, suspect_before, .. }) =
+            records.remove(&dropped)
+        else {
             continue;
-        }
-        let others = state.repositories.values().filter(|one| !state.past_backups(db, one).is_empty());
-        for other in Vec::from_iter(others.map(|one| one.id)) {
-            let record = state.resilience.drilled.get_or_default(db).entry(other).or_default();
-            record.suspect_before = old.suspect_before.clone().max(std::mem::take(&mut record.suspect_before));
-            // A drill of a later snapshot may have cleared the same finding there.
-            if old.had_wrong_rows && record.suspect_before <= old.failed_timestamp {
-                (record.had_wrong_rows, record.error) = (true, old.error.clone());
-                record.failed_timestamp =
-                    old.failed_timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
-            }
+        };
+        if state.rules >= feature_version::CLAIMS && (had_wrong_rows || !suspect_before.is_empty()) {
+            let error = error.filter(|_| had_wrong_rows);
+            records.insert(
+                dropped,
+                DrillRecord { error, failed_timestamp, had_wrong_rows, suspect_before, ..DrillRecord::default() },
+            );
         }
     }
 }
