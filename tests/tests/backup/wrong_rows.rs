@@ -1,10 +1,10 @@
 //! What follows when a drill has found wrong rows.
 
 use crate::drills::{DRILL, drill, forge_default};
-use crate::incremental_support::{Database, Site};
-use anyhow::Result;
-use coffer_tests::Outcome;
+use crate::incremental_support::{Database, Site, TIMEOUT};
+use anyhow::{Result, ensure};
 use coffer_tests::mysql::Sql;
+use coffer_tests::{Cluster, Outcome, eventually};
 
 /// A database whose snapshot `s` has a wrong value in the table `wrong`.
 async fn forged(site: &Site) -> Result<Database<'_>> {
@@ -12,6 +12,8 @@ async fn forged(site: &Site) -> Result<Database<'_>> {
     db.create_table("wrong", "DUPLICATE").await?;
     db.run("INSERT INTO wrong VALUES (1, 1, 1, 1)").await?;
     db.run("ALTER TABLE wrong ADD COLUMN e INT DEFAULT '707'").await?;
+    db.run("CREATE TABLE single (k INT) DISTRIBUTED BY HASH(k) BUCKETS 4 PROPERTIES ('replication_num' = '1')").await?;
+    db.run("INSERT INTO single VALUES (1), (2), (3), (4), (5), (6), (7), (8)").await?;
     db.load("t", 1).await?;
     db.run("BACKUP SNAPSHOT d.older TO d PROPERTIES ('wait' = 'true')").await?;
     db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
@@ -140,5 +142,30 @@ async fn attaching_the_repository_again_does_not_clear_wrong_rows() -> Outcome {
     db.run(&db.create_repository).await?;
     db.run("BACKUP SNAPSHOT d.later TO d PROPERTIES ('wait' = 'true')").await?;
     assert_eq!(db.protection().await?.get("Verdict"), "AT_RISK");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_tablets_from_an_older_snapshot_come_with_a_warning_after_the_finding_is_cleared() -> Outcome {
+    let site = Site::start(Cluster::builder().backends(2).brokers(0)).await?;
+    let db = forged(&site).await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    next_second(&db).await?;
+    db.run("BACKUP SNAPSHOT d.whole TO d PROPERTIES ('type' = 'full', 'wait' = 'true')").await?;
+    assert_eq!(drill(&db, &DRILL.replace(" s ", " whole ")).await?.get("Status"), "[OK]");
+    db.wait_for_leases(0).await?;
+    for label in ["s", "whole"] {
+        db.run(&format!("DROP SNAPSHOT {label} ON d")).await?;
+    }
+    let backend = db.sql().query("SHOW BACKENDS").await?.remove(1);
+    site.cluster.node("be-2").kill();
+    db.run(&format!("ALTER SYSTEM DROPP BACKEND '{}:{}'", backend.get("Host"), backend.get("HeartbeatPort"))).await?;
+    eventually("the rebuild is offered with a warning", TIMEOUT, || async {
+        let steps = db.sql().query("EXPLAIN RESTORE LOST TABLETS FROM d").await?;
+        ensure!(steps.iter().any(|step| step.get("Detail").contains("found wrong rows")), "{steps:?}");
+        Ok(())
+    })
+    .await?;
+    assert!(db.sql().query("SHOW RESTORE").await?.is_empty());
     Ok(())
 }

@@ -78,6 +78,7 @@ async fn rebuild(context: &Context, repository: &Repository, db: DbId, name: &st
         timeout_s,
         elsewhere: Default::default(),
     };
-    let Some(job) = request.plan(db).await?.job else { return Ok(false) };
+    let planned = request.plan(db).await?;
+    let Some(job) = planned.job.filter(|_| !planned.is_suspect) else { return Ok(false) };
     submit::start(context, job).await.map(|()| true)
 }

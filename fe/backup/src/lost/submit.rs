@@ -57,19 +57,25 @@ pub(super) struct Request<'a> {
 pub(super) struct Planned {
     pub(super) steps: Vec<Step>,
     pub(super) job: Option<LostChange>,
+    /// Whether the job may bring wrong rows.
+    pub(super) is_suspect: bool,
 }
 
 impl Request<'_> {
     /// One job reads one point, so tablets that need another are left for the next.
     pub(super) async fn plan(&self, db: DbId) -> Result<Planned> {
         let (context, state) = (self.context, self.context.meta.view(State::clone));
-        let mut planned = Planned { steps: Vec::new(), job: None };
+        let mut planned = Planned { steps: Vec::new(), job: None, is_suspect: false };
         let Some(database) = state.databases.get(&db) else { return Ok(planned) };
         let lost: Vec<Lost<'_>> = state.extensions().lost.of(database).collect();
         if let Some(job) = state.running_job(db).filter(|job| state.extensions().lost.rebuilds.contains_key(&job.id)) {
             let message =
                 format!("Job {} is restoring lost tablets; see SHOW RESTORE, and then repeat the statement", job.id);
-            return Ok(Planned { steps: by_table(&database.name, lost.iter(), "RUNNING", &message), job: None });
+            return Ok(Planned {
+                steps: by_table(&database.name, lost.iter(), "RUNNING", &message),
+                job: None,
+                is_suspect: false,
+            });
         }
         let mut sources =
             search::sources(context, self.listing, database, &lost, self.accepts == Remedy::Empty).await?.sources;
@@ -79,14 +85,15 @@ impl Request<'_> {
             let taken: Vec<&Group<'_>> =
                 groups.iter().filter(|group| planned.job.is_none() && group.remedy <= self.accepts).collect();
             let is_next = planned.job.is_none();
-            planned.steps.extend(groups.iter().map(|group| self.step(&database.name, group, source, &sizes, is_next)));
+            let is_suspect = self.is_suspect(&state, db, source);
+            for group in &groups {
+                let mut step = self.step(&database.name, group, source, &sizes, is_next);
+                step.message.extend(is_suspect.then(|| format!(". {WRONG_ROWS}")));
+                planned.steps.push(step);
+            }
             if !taken.is_empty() {
                 planned.job = Some(self.job(&state, db, &taken, source, &sizes)?);
-            }
-        }
-        if state.found_wrong_rows(db) {
-            for step in planned.steps.iter_mut().filter(|step| !step.snapshot.is_empty()) {
-                step.message = format!("{}. {WRONG_ROWS}", step.message);
+                planned.is_suspect = is_suspect;
             }
         }
         let absent =
@@ -101,6 +108,15 @@ impl Request<'_> {
             planned.steps.extend(by_table(&database.name, tablets.into_iter(), "SKIP", message));
         }
         Ok(planned)
+    }
+
+    /// Whether the source's snapshot may share the wrong rows that a drill of this cluster, or of a lost one, has found.
+    fn is_suspect(&self, state: &State, db: DbId, source: &Source) -> bool {
+        let mut marked =
+            self.listing.points.databases().filter(|one| one.has_wrong_rows()).flat_map(|one| one.points());
+        source.at_ms > 0
+            && (state.may_have_wrong_rows(db, source.snapshot.timestamp())
+                || marked.any(|point| point.snapshot == source.snapshot))
     }
 
     /// With `allow_empty`, makes `sources` empty exactly those tablets that no repository can have.
@@ -232,7 +248,7 @@ impl Request<'_> {
             warnings: groups
                 .iter()
                 .map(|group| group.describe(source, now_ms))
-                .chain(state.found_wrong_rows(db).then(|| WRONG_ROWS.to_owned()))
+                .chain(self.is_suspect(state, db, source).then(|| WRONG_ROWS.to_owned()))
                 .collect(),
             targets,
         };
