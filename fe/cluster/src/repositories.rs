@@ -9,11 +9,13 @@ use crate::config::Config;
 use crate::timeouts::Timeouts;
 use crate::{protection, segments};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::drill::WrongSnapshot;
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::JobId;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::Credential;
+use coffer_repo::verify::WrongRows;
 use coffer_stdx::retry;
 use coffer_store::requests::Activity;
 use coffer_store::{LocalAccess, Store};
@@ -143,7 +145,8 @@ impl<'a> Repositories<'a> {
                 let last = labels.entry(label.clone()).or_default();
                 *last = found.timestamp.as_str().max(last).to_owned();
             }
-            open.with_unrecorded_damage(packs, labels)
+            let wrong = state.extensions().wrong_snapshots.iter().flat_map(wrong_rows).collect();
+            open.with_unrecorded_damage(packs, labels).with_wrong_rows(wrong)
         }))
     }
 
@@ -174,6 +177,12 @@ impl<'a> Purpose<'a> {
             Purpose::Read(task) | Purpose::Write(task) | Purpose::Commit(task) | Purpose::Cleanup(task) => Some(task),
         }
     }
+}
+
+/// A finding of the metadata in the form that a repository takes.
+pub fn wrong_rows(found: &WrongSnapshot) -> Result<WrongRows> {
+    let id = coffer_repo::SnapshotId::new(&found.label, &found.timestamp)?;
+    Ok(WrongRows::new(id, found.identity.clone(), found.problem.clone()))
 }
 
 /// Runs `work` with the repository timeout, which starts again at each answer from a repository. A timeout error

@@ -54,10 +54,21 @@ impl State {
         self.resilience.drilled.get(&db).is_some_and(|records| records.values().any(|record| record.had_wrong_rows))
     }
 
-    /// Whether a snapshot with this timestamp may share such rows. It may if it is older than the one that cleared the finding.
-    pub fn may_have_wrong_rows(&self, db: DbId, timestamp: &str) -> bool {
+    /// Whether this snapshot may share such rows. It may if it is older than the one that cleared the finding.
+    pub fn may_have_wrong_rows(&self, db: DbId, label: &str, timestamp: &str) -> bool {
         let mut records = self.resilience.drilled.get(&db).into_iter().flat_map(|records| records.values());
-        records.any(|record| record.had_wrong_rows || timestamp < record.suspect_before.as_str())
+        records.any(|record| {
+            let seems_older = timestamp < record.suspect_before.as_str()
+                || record.dated_later.iter().any(|one| one.0 == label && one.1 == timestamp);
+            record.had_wrong_rows
+                || seems_older && record.cleared_by.is_none_or(|job| self.backup_job(db, label, timestamp) < Some(job))
+        })
+    }
+
+    /// The job that took a snapshot, if it is among the database's recent backups. Job ids do not depend on a clock.
+    pub fn backup_job(&self, db: DbId, label: &str, timestamp: &str) -> Option<JobId> {
+        let backups = self.repositories.values().flat_map(|repository| self.past_backups(db, repository));
+        backups.filter(|past| past.label == label && past.timestamp == timestamp).map(|past| past.job).min()
     }
 
     /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused, but

@@ -63,6 +63,10 @@ pub const TABLETS_PER_JOB_CEILING: usize = 1_000_000;
 pub const MAX_ENDED_JOBS_PER_DATABASE: usize = 10;
 pub const MAX_RUNNING_VERIFICATIONS: usize = 16;
 pub(crate) const MAX_RUNNING_DRILLS: usize = 2;
+/// Each one can cost a request when a repository is listed or verified.
+pub(crate) const MAX_WRONG_SNAPSHOTS: usize = 100;
+/// Maximum dropped databases whose finding of wrong rows is kept.
+pub(crate) const MAX_DROPPED_WITH_WRONG_ROWS: usize = 1_000;
 /// Maximum running COPY jobs that statements started, and again that schedules started.
 pub(crate) const MAX_RUNNING_COPIES: usize = 16;
 /// Ended COPY jobs that are kept, of statements and of schedules each.

@@ -268,12 +268,25 @@ impl<'a> Round<'a> {
         self.settle(staged).await?;
         let ready = self.check(false).await?;
         self.settle(ready).await?;
+        self.copy_wrong_rows().boxed().await?;
         let published = self.each(|round, snapshot| round.publish(snapshot).boxed()).await?;
         let confirmed = self.check(true).await?;
         self.mark_doubtful(&published, &confirmed).boxed().await?;
         let results = published.into_iter().zip(confirmed).map(|(published, confirmed)| published.and(confirmed));
         let failures = self.take_failures(results.collect());
         self.failed.extend(failures.into_iter().map(|(entry, error)| Entry { error: Some(error), ..entry }));
+        Ok(())
+    }
+
+    /// Marks the snapshots with wrong rows before they appear, because the copy may be interrupted after that.
+    async fn copy_wrong_rows(&self) -> Result<()> {
+        let ids = self.snapshots().into_iter().collect();
+        let source = self.source.recorded_health(Wanted::Only(&ids)).await?;
+        for id in &ids {
+            if let Some(problem) = source.wrong_rows(id) {
+                self.target.store_wrong_rows(id, &problem).await?;
+            }
+        }
         Ok(())
     }
 
@@ -327,7 +340,7 @@ impl<'a> Round<'a> {
     }
 
     /// Lists a snapshot as damaged until a copy has confirmed and locked it. Its info stays, since another copy may have
-    /// just done so. The wrong rows of a snapshot are in its copy too.
+    /// just done so. Also copies a mark of wrong rows that the source has got meanwhile.
     async fn mark_doubtful(&self, published: &[Result<()>], confirmed: &[Result<()>]) -> Result<()> {
         let ids = self.snapshots().into_iter().collect();
         let source = self.source.recorded_health(Wanted::Only(&ids)).await?;

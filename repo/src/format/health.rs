@@ -1,6 +1,7 @@
 //! The content of a health record, which stores verification results.
 
 use crate::format::checksum::Checksum;
+use crate::format::info::SnapshotInfo;
 use crate::format::info::is_default;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::pack::BlobEntry;
@@ -122,4 +123,32 @@ pub(crate) struct SnapshotEntry {
     pub(crate) drilled: Option<Drilled>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) covered_ms: Option<u64>,
+}
+
+/// A drill's finding about one snapshot and its copies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WrongRows {
+    pub(crate) id: SnapshotId,
+    pub(crate) identity: String,
+    pub(crate) problem: String,
+}
+
+impl WrongRows {
+    /// `identity` comes from [`WrongRows::identity_of`], and `problem` from [`WrongRows::problem_in`].
+    pub fn new(id: SnapshotId, identity: String, problem: String) -> WrongRows {
+        WrongRows { id, identity, problem }
+    }
+
+    /// Tells a snapshot's copies from other snapshots with the same label and timestamp.
+    pub fn identity_of(info: &SnapshotInfo) -> String {
+        format!("{}/{}", info.pack_prefix, info.meta.name)
+    }
+
+    /// The text of the mark.
+    pub fn problem_in(partition: &str) -> String {
+        format!(
+            "{WRONG_ROWS} in {partition}, which REPAIR cannot correct. Take a full backup, drill that, and drop this snapshot"
+        )
+    }
 }

@@ -135,13 +135,19 @@ impl Repository {
         Ok(self.recorded_health(Wanted::Only(&BTreeSet::new())).await?.packs.into_keys().collect())
     }
 
+    /// The stored results, and the damage that only the cluster knows of.
     pub(crate) async fn recorded_health(&self, wanted: Wanted<'_>) -> Result<Health> {
+        let mut health = self.stored_health(wanted).await?;
+        for &pack in self.suspect_packs.iter().filter(|pack| !pack.is_archived()) {
+            let problem = "a restore or verification could not read it".to_owned();
+            health.packs.entry(pack).or_insert(PackDamage { pack, problem, lost: vec![(0, u64::MAX)] });
+        }
+        self.add_known_wrong_rows(&mut health, wanted).await.map(|()| health)
+    }
+
+    pub(crate) async fn stored_health(&self, wanted: Wanted<'_>) -> Result<Health> {
         for _ in 0..READ_ATTEMPTS {
-            if let Some(mut health) = if_present(self.read_health(wanted).await)? {
-                for &pack in self.suspect_packs.iter().filter(|pack| !pack.is_archived()) {
-                    let problem = "a restore or verification could not read it".to_owned();
-                    health.packs.entry(pack).or_insert(PackDamage { pack, problem, lost: vec![(0, u64::MAX)] });
-                }
+            if let Some(health) = if_present(self.read_health(wanted).await)? {
                 return Ok(health);
             }
         }

@@ -21,6 +21,7 @@ mod trial;
 use crate::crypto::unlock::{Unlocked, not_encrypted, read_key, read_keys, unlock};
 use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};
 use crate::format::checksum::Checksum;
+use crate::format::health::WrongRows;
 use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
 use crate::format::layout::{Layout, ObjectKind, PackId, PackPrefix};
 use crate::format::pack::{self, BlobEntry};
@@ -79,6 +80,8 @@ pub struct Repository {
     /// See [`Repository::with_unrecorded_damage`].
     pub(crate) suspect_packs: Arc<[PackId]>,
     pub(crate) suspect_labels: Arc<BTreeMap<String, String>>,
+    /// See [`Repository::with_wrong_rows`].
+    pub(crate) known_wrong_rows: Arc<[WrongRows]>,
     /// See [`Repository::with_prune_advice`].
     pub(crate) prune_advice: Option<Arc<dyn advice::PruneAdvice>>,
     /// See [`Repository::with_open_segments`].
@@ -201,6 +204,7 @@ impl Repository {
             purges: false,
             lock_support: LockSupport::Absent,
             suspect_packs: Arc::default(),
+            known_wrong_rows: Arc::default(),
             suspect_labels: Arc::default(),
             open_segments: Arc::default(),
             prune_advice: None,

@@ -2,26 +2,56 @@
 
 use super::inventory::Inventory;
 use super::report::Finding;
-use crate::format::health::WRONG_ROWS;
+use crate::format::health::WrongRows;
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
 use crate::read::health::{Health, Wanted};
 use crate::repository::Repository;
+use crate::repository::objects::{if_present, unless_transient};
 use coffer_stdx::Result;
+use futures::FutureExt;
 use std::collections::BTreeSet;
 
 impl Repository {
-    /// Lists the snapshot as damaged until it is dropped. `partition` names one that has wrong rows. Idempotent.
-    pub async fn record_wrong_rows(&self, id: &SnapshotId, partition: &str) -> Result<()> {
-        if self.wrong_rows_of(id).await?.is_some() {
+    /// Treats these snapshots as marked, whether or not the repository has stored that. The next verification stores it.
+    pub fn with_wrong_rows(mut self, known: Vec<WrongRows>) -> Repository {
+        self.known_wrong_rows = known.into();
+        self
+    }
+
+    /// Whether the repository has the snapshot of this finding.
+    pub async fn has_snapshot_with(&self, found: &WrongRows) -> Result<bool> {
+        let info = if_present(self.read_info(&found.id).await)?;
+        Ok(info.is_some_and(|info| WrongRows::identity_of(&info) == found.identity))
+    }
+
+    /// Lists the snapshot as damaged until it is dropped. Idempotent.
+    pub async fn record_wrong_rows(&self, found: &WrongRows) -> Result<()> {
+        self.store_wrong_rows(&found.id, &found.problem).await
+    }
+
+    pub(crate) async fn store_wrong_rows(&self, id: &SnapshotId, problem: &str) -> Result<()> {
+        if self.stored_health(Wanted::Only(&[id.clone()].into())).await?.wrong_rows(id).is_some() {
             return Ok(());
         }
         // A record of its own replaces no other, so it cannot undo a concurrent repair.
         let mut health = Health::default();
-        health.snapshots.entry(id.clone()).or_default().metadata_damage = Some(format!(
-            "{WRONG_ROWS} in {partition}, which REPAIR cannot correct. Take a full backup, drill that, and drop this snapshot"
-        ));
+        health.snapshots.entry(id.clone()).or_default().metadata_damage = Some(problem.to_owned());
         self.write_health(&mut health).await
+    }
+
+    /// Adds the marks of [`Repository::with_wrong_rows`]. Costs one listing for each wanted one that `health` lacks.
+    pub(crate) async fn add_known_wrong_rows(&self, health: &mut Health, wanted: Wanted<'_>) -> Result<()> {
+        for found in self.known_wrong_rows.iter() {
+            // A snapshot whose info is unreadable is not listed as OK anyway.
+            if wanted.has(&found.id)
+                && health.wrong_rows(&found.id).is_none()
+                && unless_transient(self.has_snapshot_with(found).boxed().await)?.unwrap_or(false)
+            {
+                health.snapshots.entry(found.id.clone()).or_default().metadata_damage = Some(found.problem.clone());
+            }
+        }
+        Ok(())
     }
 
     /// Whether any snapshot of the same database as `info` is marked.
@@ -35,7 +65,7 @@ impl Repository {
         Ok(marked.any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
     }
 
-    /// What [`Repository::record_wrong_rows`] has stored for the snapshot.
+    /// The text of the snapshot's mark.
     pub async fn wrong_rows_of(&self, id: &SnapshotId) -> Result<Option<String>> {
         Ok(self.recorded_health(Wanted::Only(&[id.clone()].into())).await?.wrong_rows(id))
     }

@@ -43,6 +43,23 @@ async fn a_missing_record_of_an_old_segment_is_reported_until_it_is_back() -> Ou
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_missing_record_is_reported_although_the_storage_fails_when_it_is_rechecked() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    start(&mut db, "'continuous' = '1 SECOND'").await?;
+    db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
+    settle(&db).await?;
+    let record = db.files("archive").into_iter().find(|path| path.ends_with("records/0000000001")).unwrap();
+    run(&mut db).await?;
+    std::fs::remove_file(&record)?;
+    // A listing skips the link, but reading it fails.
+    std::os::unix::fs::symlink(&record, &record)?;
+    db.sql().query("SHOW RECOVERY POINTS ON d").await?;
+    assert!(is_damaged(&db).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_info_is_damage_whether_or_not_another_repository_has_an_older_backup() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;

@@ -20,11 +20,32 @@ async fn forged(site: &Site) -> Result<Database<'_>> {
     forge_default(&db).map(|()| db)
 }
 
-/// A snapshot's timestamp has whole seconds.
-async fn next_second(db: &Database<'_>) -> Outcome {
-    let second = db.sql().scalar("SELECT now()").await?;
-    while db.sql().scalar("SELECT now()").await? == second {}
+/// Dates a snapshot as a clock that is far ahead would have.
+async fn date_ahead(db: &Database<'_>, label: &str) -> Outcome {
+    let old = db.show_snapshot(label).await?.get("Timestamp").to_owned();
+    let mut changes = vec![(old, "2100-01-01-00-00-00".to_owned())];
+    // In this order the info, which names the other objects, comes last.
+    for path in db.files(&format!("__ss_{label}")).into_iter().rev() {
+        let redate = |text: String| changes.iter().fold(text, |text, (old, new)| text.replace(old, new));
+        let (name, old) = (redate(path.display().to_string()), std::fs::read_to_string(&path)?);
+        let mut new = redate(old.clone());
+        if name.contains("__info_") {
+            let mut info: serde_json::Value = serde_json::from_str(&new)?;
+            info["backup_time_ms"] = 4_102_444_800_000_u64.into();
+            new = info.to_string();
+        }
+        let [old_hash, new_hash] = [&old, &new].map(|text| blake3::hash(text.as_bytes()).to_string());
+        std::fs::remove_file(path)?;
+        std::fs::write(name.replace(&old_hash, &new_hash), new)?;
+        changes.push((old_hash, new_hash));
+    }
     Ok(())
+}
+
+async fn drill_new_backup(db: &Database<'_>) -> Outcome {
+    db.run("BACKUP SNAPSHOT d.whole TO d PROPERTIES ('type' = 'full', 'wait' = 'true')").await?;
+    assert_eq!(drill(db, &DRILL.replace(" s ", " whole ")).await?.get("Status"), "[OK]");
+    db.wait_for_leases(0).await
 }
 
 async fn restore_warns(sql: &mut Sql, label: &str) -> Result<bool> {
@@ -37,7 +58,6 @@ async fn a_drill_of_other_tables_does_not_clear_wrong_rows() -> Outcome {
     let site = Site::small().await?;
     let db = forged(&site).await?;
     assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-    next_second(&db).await?;
     for (label, tables, clears) in [("part", "EXCLUDE (wrong)", false), ("whole", "", true)] {
         db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {tables} PROPERTIES ('type' = 'full', 'wait' = 'true')"))
             .await?;
@@ -123,9 +143,7 @@ async fn wrong_rows_in_a_copy_stop_retention_and_outlive_its_repository() -> Out
     db.run("DROP REPOSITORY far").await?;
     assert!(format!("{:?}", db.protection().await?).contains("dropped repository had wrong rows"));
 
-    next_second(&db).await?;
-    db.run("BACKUP SNAPSHOT d.whole TO d PROPERTIES ('type' = 'full', 'wait' = 'true')").await?;
-    assert_eq!(drill(&db, &DRILL.replace(" s ", " whole ")).await?.get("Status"), "[OK]");
+    drill_new_backup(&db).await?;
     let health = db.protection().await?;
     assert!(health.get("DrillStatus") == "OK" && format!("{health:?}").contains("schedule d may share"), "{health:?}");
     db.run_schedule().await?;
@@ -150,10 +168,7 @@ async fn lost_tablets_from_an_older_snapshot_come_with_a_warning_after_the_findi
     let site = Site::start(Cluster::builder().backends(2).brokers(0)).await?;
     let db = forged(&site).await?;
     assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-    next_second(&db).await?;
-    db.run("BACKUP SNAPSHOT d.whole TO d PROPERTIES ('type' = 'full', 'wait' = 'true')").await?;
-    assert_eq!(drill(&db, &DRILL.replace(" s ", " whole ")).await?.get("Status"), "[OK]");
-    db.wait_for_leases(0).await?;
+    drill_new_backup(&db).await?;
     for label in ["s", "whole"] {
         db.run(&format!("DROP SNAPSHOT {label} ON d")).await?;
     }
@@ -167,5 +182,73 @@ async fn lost_tablets_from_an_older_snapshot_come_with_a_warning_after_the_findi
     })
     .await?;
     assert!(db.sql().query("SHOW RESTORE").await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repository_that_could_not_store_the_finding_gets_it_from_a_later_verification() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    db.wait_for_leases(0).await?;
+    db.run("DROP REPOSITORY d").await?;
+    db.run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
+    assert!(drill(&db, DRILL).await?.get("Warnings").contains("did not record the wrong rows"));
+    assert_eq!(db.show_snapshot("s").await?.get("State"), "DAMAGED");
+    db.run("DROP REPOSITORY d").await?;
+    db.run(&db.create_repository).await?;
+    assert!(drill(&db, "VERIFY REPOSITORY d").await?.get("Damage").contains("wrong rows"));
+    let other = site.peer().await?;
+    other.cluster.sql().run(&db.create_repository).await?;
+    assert_eq!(other.cluster.sql().query("SHOW SNAPSHOT ON d WHERE SNAPSHOT = 's'").await?[0].get("State"), "DAMAGED");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finding_counts_before_the_drill_has_marked_the_snapshot() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    site.pause_at("MARKING")?;
+    db.run(DRILL).await?;
+    eventually("health has the finding", TIMEOUT, || async {
+        ensure!(db.protection().await?.get("DrillStatus") == "FAILED");
+        Ok(())
+    })
+    .await?;
+    db.run("CANCEL VERIFY").await?;
+    assert_eq!(db.show_snapshot("s").await?.get("State"), "DAMAGED");
+    assert!(restore_warns(&mut db.sql(), "older").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_snapshot_with_a_later_date_stays_suspect_and_clears_nothing() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    date_ahead(&db, "older").await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    let job = drill(&db, &DRILL.replace(" s ", " older ")).await?;
+    assert_eq!((job.get("Status"), db.protection().await?.get("DrillStatus")), ("[OK]", "FAILED"));
+    assert!(job.get("Warnings").contains("take a new full backup"), "{job:?}");
+    drill_new_backup(&db).await?;
+    db.run("DROP SNAPSHOT s ON d").await?;
+    assert!(restore_warns(&mut db.sql(), "older").await? && !restore_warns(&mut db.sql(), "whole").await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restoring_all_databases_warns_after_the_marked_snapshot_is_dropped() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.wait_for_leases(0).await?;
+    db.run("DROP SNAPSHOT s ON d").await?;
+    db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
+    let mut sql = site.cluster.sql();
+    sql.run("DROP DATABASE d").await?;
+    // The end of any drill tidies the records of dropped databases.
+    sql.run(&DRILL.replace(" s ", " older ")).await?;
+    sql.job_end("SHOW VERIFY").await?;
+    let changes = format!("{:?}", sql.table("RESTORE ALL DATABASES FROM d").await?);
+    assert!(changes.contains("snapshot older") && changes.contains("found wrong rows"), "{changes}");
     Ok(())
 }

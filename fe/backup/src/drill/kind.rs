@@ -20,9 +20,11 @@ use coffer_fe_meta::catalog::drill::{Drill, job_of};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyResult, VerifyTarget};
 use coffer_fe_meta::command::{Command, Extension, VerifyChange};
+use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, JobId};
+use coffer_repo::verify::WrongRows;
 use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -37,6 +39,7 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 const MAX_LISTED_FAULTS: usize = 50;
 /// Downloads cost money, so a drill gives up on one batch after this many failures instead of retrying until its timeout.
 const MAX_FAILURES: u32 = 6;
+const NOT_NEW: &str = "The wrong rows of an earlier drill may remain, so take a new full backup and drill that. This snapshot is too old to clear";
 const NOT_COVERED: &str =
     "The wrong rows of an earlier drill may remain, so drill a full backup of all tables. This drill left out";
 
@@ -130,7 +133,7 @@ fn result(drill: Drill) -> VerifyResult {
 impl Runner<'_> {
     async fn run(mut self) -> Result<Drill> {
         if self.drill.is_done {
-            return Ok(self.drill);
+            return self.mark_wrong_rows().boxed().await.map(|()| self.drill);
         }
         let (info, meta, sizes) = match self.read_snapshot().boxed().await {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
@@ -155,7 +158,10 @@ impl Runner<'_> {
                 let (checked, failures) = (self.check_batch(&info, &batch).boxed().await, &self.shared.failures);
                 checked.inspect_err(|_| _ = failures.fetch_add(1, Ordering::Relaxed))?;
                 failures.store(0, Ordering::Relaxed);
-                self.mark_wrong_rows(&info).boxed().await;
+                if let Some(partition) = self.drill.damage.iter().find_map(|fault| fault.partitions.first()) {
+                    let found = wrong_rows::finding(self.drill.db, &info, WrongRows::problem_in(partition));
+                    self.drill.wrong_snapshot.get_or_insert(found);
+                }
                 self.drill.next = last.partition.id + 1;
             }
             self.drill.is_done = is_scheduled || all.last().is_none_or(|last| last.partition.id < self.drill.next);
@@ -164,6 +170,7 @@ impl Runner<'_> {
                 self.conclude(&info, drilled, drilled.len() == all.len()).boxed().await?;
             }
             self.save().await?;
+            self.mark_wrong_rows().boxed().await?;
         }
         Ok(self.drill)
     }
@@ -172,6 +179,7 @@ impl Runner<'_> {
     async fn conclude(&mut self, info: &SnapshotInfo, drilled: &[Part<'_>], is_whole_snapshot: bool) -> Result<()> {
         // The live rows may be gone by now, or have been restored from this very snapshot.
         if let Some(problem) = self.known_wrong_rows.take() {
+            self.drill.wrong_snapshot = Some(wrong_rows::finding(self.drill.db, info, problem.clone()));
             self.fault(info.label.clone(), None, problem);
             return Ok(());
         }
@@ -179,27 +187,47 @@ impl Runner<'_> {
         if let Some(left_out) =
             wrong_rows::left_out(self.context, repository, db, info, drilled, is_whole_snapshot).await?
         {
-            self.drill.has_rechecked_database = left_out.is_empty();
+            if !self.context.meta.view(|state| wrong_rows::follows_findings(state, &self.drill)) {
+                for part in drilled {
+                    self.warn(NOT_NEW.to_owned(), format!("{}.{}", info.database, part.name()), None);
+                }
+            } else if left_out.is_empty() {
+                self.drill.has_rechecked_database = true;
+                self.find_dated_later(info).await;
+            }
             left_out.into_iter().for_each(|name| self.warn(NOT_COVERED.to_owned(), name, None));
         }
         self.record_reading(info, drilled).await;
         Ok(())
     }
 
-    /// Marks the snapshot and its copies if a batch has had wrong rows.
-    async fn mark_wrong_rows(&mut self, info: &SnapshotInfo) {
-        let Some(partition) = self.drill.damage.iter().find_map(|fault| fault.partitions.first()).cloned() else {
-            return;
-        };
-        if std::mem::replace(&mut self.has_marked, true) {
-            return;
+    /// An unreachable repository must not keep the finding, and with it all snapshots, for ever.
+    async fn find_dated_later(&mut self, info: &SnapshotInfo) {
+        for repository in self.context.meta.view(|state| Vec::from_iter(state.repositories.values().cloned())) {
+            if let Err(error) = wrong_rows::dated_later(self.context, &repository, info, &mut self.drill).await {
+                let what = format!(
+                    "Older snapshots that a wrong clock dated in repository {} get no warning about wrong rows",
+                    repository.name
+                );
+                self.warn(what, info.database.clone(), Some(error.to_string()));
+            }
         }
-        for (repository, error) in wrong_rows::mark(self.context, info, &partition).await {
+    }
+
+    /// Marks the snapshot and its copies if the drill has saved a finding of wrong rows.
+    async fn mark_wrong_rows(&mut self) -> Result<()> {
+        let Some(found) = self.drill.wrong_snapshot.as_mut().filter(|_| !self.has_marked) else { return Ok(()) };
+        failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("MARKING")).await;
+        let refusals = wrong_rows::mark(self.context, found).await;
+        (found.is_marked, self.has_marked) = (refusals.is_empty(), true);
+        let example = self.drill.damage.last().map(|fault| fault.object.clone()).unwrap_or_default();
+        for (repository, error) in refusals {
             let what = format!(
-                "Repository {repository} may list the snapshot as OK, because it did not record the wrong rows"
+                "Other clusters may list the snapshot as OK, because repository {repository} did not record the wrong rows"
             );
-            self.warn(what, partition.clone(), Some(error.to_string()));
+            self.warn(what, example.clone(), Some(error.to_string()));
         }
+        self.save().await
     }
 
     /// Lets the repository count the `parts` as verified. If it refuses that, the drill has still passed.
@@ -216,7 +244,12 @@ impl Runner<'_> {
     }
 
     async fn save(&self) -> Result<()> {
-        self.context.propose(Extension::DrillProgress { job: self.job.id, drill: self.drill.clone() }).await.map(drop)
+        let mut drill = self.drill.clone();
+        // Frontends with older rules would ignore these fields.
+        if self.context.meta.view(|state| state.rules < CLAIMS) {
+            (drill.backup_job, drill.wrong_snapshot) = (None, None);
+        }
+        self.context.propose(Extension::DrillProgress { job: self.job.id, drill }).await.map(drop)
     }
 
     /// Returns the bytes of each tablet too.
@@ -237,6 +270,8 @@ impl Runner<'_> {
         self.known_wrong_rows = open.wrong_rows_of(&id).await?;
         let is_own = self.context.meta.view(|state| state.cluster_id == info.cluster_id);
         self.drill.db = self.drill.db.or(is_own.then_some(DbId(info.database_id)));
+        let backup_job = self.context.meta.view(|state| state.backup_job(self.drill.db?, label, id.timestamp()));
+        self.drill.backup_job = self.drill.backup_job.or(backup_job);
         let read = async {
             let mut bytes = HashMap::new();
             for part in &info.manifests {

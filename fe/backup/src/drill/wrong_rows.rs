@@ -2,48 +2,82 @@
 
 use super::batch::Part;
 use crate::context::Context;
-use crate::repository::findings::{note_damage, report_in_health};
-use coffer_fe_cluster::repositories::within;
+use crate::repository::findings::report_in_health;
+use coffer_fe_cluster::repositories::{within, wrong_rows};
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::drill::{Drill, WrongSnapshot};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
-use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::SnapshotInfo;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_repo::verify::WrongRows;
+use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::future::join_all;
 use std::collections::HashSet;
 
+/// The most snapshots that [`dated_later`] may put into the metadata.
+const MAX_DATED_LATER: usize = 10_000;
+
+pub(super) fn finding(db: Option<DbId>, info: &SnapshotInfo, problem: String) -> WrongSnapshot {
+    let mut found = WrongSnapshot::default();
+    (found.db, found.label, found.timestamp) = (db, info.label.clone(), info.timestamp.clone());
+    (found.identity, found.problem) = (WrongRows::identity_of(info), problem);
+    found
+}
+
 /// Marks the snapshot in every repository that has it. Returns the name and the error of each one where that failed.
-pub(super) async fn mark(context: &Context, info: &SnapshotInfo, partition: &str) -> Vec<(String, Error)> {
+pub(super) async fn mark(context: &Context, found: &WrongSnapshot) -> Vec<(String, Error)> {
     let repositories = context.meta.view(|state| Vec::from_iter(state.repositories.values().cloned()));
     let attempt = |repository: Repository| async move {
-        let error = within("the repository", mark_in(context, &repository, info, partition).boxed()).await.err()?;
+        let error = within("the repository", mark_in(context, &repository, found).boxed()).await.err()?;
         Some((repository.name, error))
     };
     join_all(repositories.into_iter().map(attempt)).await.into_iter().flatten().collect()
 }
 
-async fn mark_in(context: &Context, repository: &Repository, info: &SnapshotInfo, partition: &str) -> Result<()> {
-    let (open, id) = (context.open(repository).await?, info.id()?);
-    let is_same = match open.read_info(&id).await {
-        Err(error) if error.kind() == ErrorKind::NotFound => false,
-        read => read.map(|found| found.pack_prefix == info.pack_prefix && found.meta == info.meta)?,
-    };
-    if !is_same {
+async fn mark_in(context: &Context, repository: &Repository, found: &WrongSnapshot) -> Result<()> {
+    let (open, found) = (context.open(repository).await?, wrong_rows(found)?);
+    if !open.has_snapshot_with(&found).await? {
         return Ok(());
     }
     if repository.read_only {
         return Err(Error::denied("the repository is READ ONLY"));
     }
-    if let Err(error) = open.record_wrong_rows(&id, partition).await {
-        let found =
-            UnrecordedDamage { pack: None, labels: vec![info.label.clone()], timestamp: info.timestamp.clone() };
-        return note_damage(context, repository.id, vec![found]).await.and(Err(error));
+    // Every verification of this cluster counts the finding, even if the storage refuses the mark.
+    report_in_health(context, repository.id, true).await?;
+    open.record_wrong_rows(&found).await
+}
+
+/// Whether the drill's snapshot is known to be newer than all findings in its database.
+pub(super) fn follows_findings(state: &State, drill: &Drill) -> bool {
+    let records = drill.db.and_then(|db| state.extensions().drilled.get(&db));
+    drill.backup_job.is_some() && records.into_iter().flatten().all(|(_, one)| drill.backup_job >= one.clears_from)
+}
+
+/// Adds the repository's snapshots of the database whose timestamps do not show that they are older than the drill's.
+pub(super) async fn dated_later(
+    context: &Context,
+    repository: &Repository,
+    info: &SnapshotInfo,
+    drill: &mut Drill,
+) -> Result<()> {
+    let listing = async { context.open(repository).await?.begin_listing().await?.unchecked().await };
+    let (listed, state) = (within("the repository", listing.boxed()).await?, context.meta.view(State::clone));
+    for one in listed.iter().filter(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id) {
+        let (label, timestamp) = (one.id.label(), one.id.timestamp());
+        if timestamp >= info.timestamp.as_str()
+            && (label != info.label || timestamp != info.timestamp)
+            && state.backup_job(DbId(info.database_id), label, timestamp) < drill.backup_job
+        {
+            if drill.dated_later.len() == MAX_DATED_LATER {
+                return Err(Error::limit(format!("more than {MAX_DATED_LATER} snapshots have later timestamps")));
+            }
+            drill.dated_later.insert((label.to_owned(), timestamp.to_owned()));
+        }
     }
-    report_in_health(context, repository.id, true).await
+    Ok(())
 }
 
 /// The names of the partitions that keep a drill from clearing an earlier finding; `None` if there is no such finding.

@@ -115,7 +115,7 @@ impl Request<'_> {
         let mut marked =
             self.listing.points.databases().filter(|one| one.has_wrong_rows()).flat_map(|one| one.points());
         source.at_ms > 0
-            && (state.may_have_wrong_rows(db, source.snapshot.timestamp())
+            && (state.may_have_wrong_rows(db, source.snapshot.label(), source.snapshot.timestamp())
                 || marked.any(|point| point.snapshot == source.snapshot))
     }
 

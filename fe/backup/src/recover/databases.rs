@@ -278,7 +278,7 @@ impl<'a> Source<'a> {
         )?;
         let at_ms = found.at_ms();
         let (open, request) = (self.search.listing.open.clone(), request.for_recovery(self.search.listing, found));
-        let mut loaded = load_from(open, &self.context.config, request, findings).await?;
+        let mut loaded = load_from(open, self.context, request, findings).await?;
         if let Some(later) = role::later(self.search.listing, cluster, database, at_ms) {
             loaded.role.clone_from(later);
         }

@@ -32,7 +32,7 @@ pub(crate) struct Findings {
     replayed: Vec<DatabasePoints>,
     /// Snapshots whose metadata cannot be read, with the error.
     damaged_snapshots: BTreeMap<SnapshotId, String>,
-    /// Whether a restore was refused for damage that only a verification can locate and record.
+    /// Whether there is damage that only a verification can locate or confirm.
     has_other_damage: bool,
     /// By database and schedule id.
     gaps: BTreeMap<(DbId, String), Gap>,
@@ -111,6 +111,7 @@ impl Findings {
             for database in &mut self.replayed {
                 if let Err(error) = within("the repository", open.confirm_lost_records(database).boxed()).await {
                     tracing::warn!(repository = %repository.name, %error, "cannot recheck an unreadable archive record");
+                    self.has_other_damage = true;
                     break;
                 }
             }

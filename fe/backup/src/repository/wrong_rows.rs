@@ -11,7 +11,9 @@ pub(crate) const WRONG_ROWS: &str = "A drill found wrong rows in a backup of thi
 
 /// Warns about what this cluster's drills have found.
 pub(crate) fn warn_if_known(state: &State, info: &SnapshotInfo, warnings: &mut Vec<String>) {
-    if state.cluster_id == info.cluster_id && state.may_have_wrong_rows(DbId(info.database_id), &info.timestamp) {
+    if state.cluster_id == info.cluster_id
+        && state.may_have_wrong_rows(DbId(info.database_id), &info.label, &info.timestamp)
+    {
         warn(warnings);
     }
 }

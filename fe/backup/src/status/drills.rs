@@ -24,13 +24,13 @@ pub(super) fn wrong_rows(state: &State, db: DbId) -> impl Iterator<Item = String
 
 /// A manual backup can clear the finding, but the schedule's archive and copy still start from its own last backup.
 pub(super) fn suspect_backup(state: &State, schedule: &Schedule, database: &Database) -> Option<String> {
-    if state.found_wrong_rows(database.id) || !state.may_have_wrong_rows(database.id, "") {
+    if state.found_wrong_rows(database.id) || !state.may_have_wrong_rows(database.id, "", "") {
         return None;
     }
     let (label, name) = (&schedule.targets.get(&database.name)?.success.as_ref()?.label, &schedule.spec.name);
     let backups = state.past_backups(database.id, state.repositories.get(&schedule.spec.repository)?);
     let last = backups.iter().find(|backup| backup.label == *label)?;
-    state.may_have_wrong_rows(database.id, &last.timestamp).then(|| {
+    state.may_have_wrong_rows(database.id, label, &last.timestamp).then(|| {
         format!("The last backup of schedule {name} may share the wrong rows that a drill found; use RUN BACKUP SCHEDULE `{name}`")
     })
 }

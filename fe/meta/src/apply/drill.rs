@@ -1,6 +1,6 @@
 //! Starts restore drills and records their progress.
 
-use super::verify;
+use super::{drill_outcome, verify};
 use crate::catalog::drill::Drill;
 use crate::catalog::verify::{Checkpoint, VerifySpec};
 use crate::command::VerifyChange;
@@ -24,6 +24,7 @@ pub(super) fn record_progress(state: &mut State, job: JobId, drill: &Drill, now_
     let (position, checked_bytes, total_bytes) = (drill.bytes, drill.bytes, drill.planned_bytes);
     let checkpoint = Checkpoint { position, checked_bytes, total_bytes, ..Checkpoint::default() };
     verify::change(state, &VerifyChange::Checkpoint { job, checkpoint }, now_ms)?;
+    drill_outcome::record_wrong_rows(state, job, drill, now_ms);
     state.resilience.drills.insert(job, drill.clone());
     Ok(())
 }

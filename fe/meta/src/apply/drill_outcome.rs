@@ -5,11 +5,50 @@ use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
 use crate::feature_version;
+use crate::limits::{MAX_DROPPED_WITH_WRONG_ROWS, MAX_WRONG_SNAPSHOTS};
 use crate::state::State;
-use coffer_proto::ids::RepositoryId;
+use coffer_proto::ids::{JobId, RepositoryId};
+
+/// Wrong rows count as soon as a batch has found them, because the drill may run or be paused for days.
+pub(super) fn record_wrong_rows(state: &mut State, job: JobId, drill: &Drill, now_ms: u64) {
+    let Some(found) = &drill.wrong_snapshot else { return };
+    let known = &mut state.resilience.wrong_snapshots;
+    known.retain(|one| one.identity != found.identity);
+    if known.len() >= MAX_WRONG_SNAPSHOTS {
+        known.remove(known.iter().position(|one| one.is_marked).unwrap_or(0));
+    }
+    known.push(found.clone());
+    let Some((db, job)) = drill.db.zip(state.verifications.get(&job)) else { return };
+    let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
+    fail(record, job.id, drill, &found.problem, now_ms);
+}
 
 pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
-    state.resilience.drilled.retain(|db, _| state.databases.contains_key(db));
+    forget_dropped_databases(state);
+    record_end(state, job, drill);
+    // A marked snapshot is kept while the finding stands, for a copy that was under way or a repository attached later.
+    let mut known = std::mem::take(&mut state.resilience.wrong_snapshots);
+    known.retain(|one| {
+        !one.is_marked || one.db.is_some_and(|db| state.databases.contains_key(&db) && state.found_wrong_rows(db))
+    });
+    state.resilience.wrong_snapshots = known;
+}
+
+/// A finding of wrong rows outlives its database, which may still be recovered or restored.
+fn forget_dropped_databases(state: &mut State) {
+    let drilled = &mut state.resilience.drilled;
+    let dropped = drilled.iter().filter(|(db, _)| !state.databases.contains_key(db));
+    let suspect = dropped.filter(|(_, all)| state.rules >= feature_version::CLAIMS && all.values().any(has_suspects));
+    let suspect = Vec::from_iter(suspect.map(|(db, _)| *db));
+    let kept = &suspect[suspect.len().saturating_sub(MAX_DROPPED_WITH_WRONG_ROWS)..];
+    drilled.retain(|db, _| state.databases.contains_key(db) || kept.contains(db));
+}
+
+fn has_suspects(record: &DrillRecord) -> bool {
+    record.had_wrong_rows || !record.suspect_before.is_empty()
+}
+
+fn record_end(state: &mut State, job: &VerifyJob, drill: &Drill) {
     let has_result = job.result.is_some() || drill.faults > 0 && state.rules >= feature_version::CLAIMS;
     let Some(db) = drill.db.filter(|_| drill.schedule.is_some() || has_result) else { return };
     let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
@@ -32,48 +71,57 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             // A later snapshot may share the wrong rows, so only a comparison clears them.
             let has_compared_all = drill.rows_compared == drill.rows_restored
                 && (drill.has_rechecked_database || state.rules < feature_version::CLAIMS);
-            if drill.timestamp >= record.failed_timestamp && (!record.had_wrong_rows || has_compared_all) {
+            if is_new_enough(record, drill) && (!record.had_wrong_rows || has_compared_all) {
                 clear(record, drill);
             }
             record.next = if drill.schedule.is_some() { drill.next } else { record.next };
             // A drill in any repository clears the finding of a dropped one.
             for (id, record) in state.resilience.drilled.get_or_default(db) {
-                if has_compared_all
-                    && !state.repositories.contains_key(id)
-                    && drill.timestamp >= record.failed_timestamp
-                {
+                if has_compared_all && !state.repositories.contains_key(id) && is_new_enough(record, drill) {
                     clear(record, drill);
                 }
             }
             return;
         }
     };
-    record.error = Some(Failure::new(&format!("job {}: {problem}", job.id), at_ms));
+    fail(record, job.id, drill, &problem, at_ms);
+}
+
+fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, problem: &str, at_ms: u64) {
+    record.error = Some(Failure::new(&format!("job {job}: {problem}"), at_ms));
     record.failed_timestamp = drill.timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
-    record.had_wrong_rows |= drill.damage.iter().any(|fault| !fault.partitions.is_empty());
+    let found_by = drill.wrong_snapshot.as_ref().map(|_| job);
+    record.had_wrong_rows |= found_by.is_some() || drill.damage.iter().any(|fault| !fault.partitions.is_empty());
+    record.clears_from = record.clears_from.max(found_by.or(record.clears_from.and(drill.backup_job)));
     record.next = drill.first_faulty.unwrap_or(record.next);
+}
+
+/// Whether the drill's snapshot is new enough to clear the last failure.
+fn is_new_enough(record: &DrillRecord, drill: &Drill) -> bool {
+    match record.clears_from {
+        Some(job) => drill.backup_job >= Some(job),
+        None => drill.timestamp >= record.failed_timestamp,
+    }
 }
 
 fn clear(record: &mut DrillRecord, drill: &Drill) {
     if record.had_wrong_rows && drill.has_rechecked_database {
         record.suspect_before = drill.timestamp.clone().max(std::mem::take(&mut record.suspect_before));
+        (record.dated_later, record.cleared_by) = (drill.dated_later.clone(), drill.backup_job);
+        record.failed_timestamp.clear();
     }
-    (record.error, record.had_wrong_rows) = (None, false);
+    (record.error, record.had_wrong_rows, record.clears_from) = (None, false, None);
 }
 
 /// A finding of wrong rows outlives its repository, because copies share the rows and the location may be attached again.
 pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
     for records in state.resilience.drilled.values_mut() {
-        let Some(DrillRecord { error, failed_timestamp, had_wrong_rows, suspect_before, .. }) =
-            records.remove(&dropped)
-        else {
-            continue;
-        };
-        if state.rules >= feature_version::CLAIMS && (had_wrong_rows || !suspect_before.is_empty()) {
-            let error = error.filter(|_| had_wrong_rows);
+        let Some(mut kept) = records.remove(&dropped) else { continue };
+        if state.rules >= feature_version::CLAIMS && has_suspects(&kept) {
+            kept.error.take_if(|_| !kept.had_wrong_rows);
             records.insert(
                 dropped,
-                DrillRecord { error, failed_timestamp, had_wrong_rows, suspect_before, ..DrillRecord::default() },
+                DrillRecord { passed_ms: 0, recovery_ms: None, cancelled: None, scheduled_ms: None, next: 0, ..kept },
             );
         }
     }
@@ -83,10 +131,10 @@ pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
 mod tests {
     use super::*;
     use crate::apply::fixtures::Sample;
+    use crate::catalog::drill::WrongSnapshot;
     use crate::catalog::verify::{DamagedObject, Share, VerifyMode, VerifyResult, VerifySpec, VerifyTarget};
     use crate::command::{Command, VerifyChange};
     use crate::error::Error;
-    use coffer_proto::ids::JobId;
 
     fn start(sample: &mut Sample, drill: Drill) -> JobId {
         sample.state.rules = feature_version::CLAIMS;
@@ -116,6 +164,33 @@ mod tests {
         let job = start(&mut sample, Drill { has_rechecked_database: true, ..Drill::default() });
         finish(&mut sample, job);
         assert!(!sample.state.found_wrong_rows(sample.db));
+    }
+
+    fn report(sample: &mut Sample, job: JobId, identity: usize, is_marked: bool) {
+        let (db, timestamp) = (Some(sample.db), "2050".to_owned());
+        let found = WrongSnapshot { db, identity: identity.to_string(), is_marked, ..WrongSnapshot::default() };
+        let drill = Drill { db, timestamp, wrong_snapshot: Some(found), ..with_wrong_rows() };
+        crate::apply::drill::record_progress(&mut sample.state, job, &drill, 1).unwrap();
+    }
+
+    #[test]
+    fn wrong_rows_count_at_once_and_until_a_later_backup_passes_whatever_its_date() {
+        let mut sample = Sample::new();
+        let found_by = start(&mut sample, Drill::default());
+        report(&mut sample, found_by, 0, false);
+        assert!(sample.state.found_wrong_rows(sample.db));
+        (1..=100).for_each(|identity| report(&mut sample, found_by, identity, true));
+        finish(&mut sample, found_by);
+        for (backup, timestamp, stands, kept) in
+            [(found_by.0 - 1, "2099", true, 100), (found_by.0 + 1, "2001", false, 1)]
+        {
+            let (backup_job, timestamp) = (Some(JobId(backup)), timestamp.to_owned());
+            let job =
+                start(&mut sample, Drill { backup_job, timestamp, has_rechecked_database: true, ..Drill::default() });
+            finish(&mut sample, job);
+            let state = &sample.state;
+            assert_eq!((state.found_wrong_rows(sample.db), state.resilience.wrong_snapshots.len()), (stands, kept));
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use crate::catalog::schedule::Failure;
 use crate::catalog::verify::DamagedObject;
 use coffer_proto::ids::{DbId, JobId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The schedule property that turns on drills.
 pub const DRILL_EVERY: &str = "drill_every";
@@ -56,6 +56,29 @@ pub struct Drill {
     /// Whether it has covered the whole database after an earlier drill found wrong rows. False before feature version 17.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_rechecked_database: bool,
+    /// The backup that took the snapshot, if the history still had it. This and the following fields are empty before
+    /// feature version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_job: Option<JobId>,
+    /// With `has_rechecked_database`: the label and timestamp of each snapshot that may be older, but has no earlier timestamp.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub dated_later: BTreeSet<(String, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wrong_snapshot: Option<WrongSnapshot>,
+}
+
+/// A snapshot in which a drill has found wrong rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WrongSnapshot {
+    pub db: Option<DbId>,
+    pub label: String,
+    pub timestamp: String,
+    /// Tells its copies from other snapshots with the same label and timestamp.
+    pub identity: String,
+    pub problem: String,
+    /// Whether all repositories that had it have stored the finding.
+    pub is_marked: bool,
 }
 
 /// What the drills of one database in one repository have shown. It outlives their jobs.
@@ -77,6 +100,14 @@ pub struct DrillRecord {
     /// The timestamp of the snapshot whose drill last cleared `had_wrong_rows`. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) suspect_before: String,
+    /// That drill's `dated_later` and `backup_job`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) dated_later: BTreeSet<(String, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cleared_by: Option<JobId>,
+    /// Only a backup with at least this job id can clear `had_wrong_rows`. `None` for a finding before feature version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clears_from: Option<JobId>,
     /// When the last scheduled drill ended, and where the next one starts.
     pub scheduled_ms: Option<u64>,
     pub next: u64,

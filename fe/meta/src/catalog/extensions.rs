@@ -4,7 +4,7 @@ use crate::catalog::backup_log::BackupLog;
 use crate::catalog::cluster::RepositoryLock;
 use crate::catalog::cluster_recovery::{Provenance, Takeover};
 use crate::catalog::copy::{CopyJob, ScheduleCopies};
-use crate::catalog::drill::{Drill, DrillRecord};
+use crate::catalog::drill::{Drill, DrillRecord, WrongSnapshot};
 use crate::catalog::lost_tablets::LostTablets;
 use crate::catalog::map::Map;
 use crate::catalog::migration::Migrations;
@@ -51,6 +51,9 @@ pub struct Extensions {
     /// When a client last stored an export of the metadata. `None` before feature version 17.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exported_ms: Option<u64>,
+    /// The findings of wrong rows that a repository may lack, oldest first. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wrong_snapshots: Vec<WrongSnapshot>,
 }
 
 impl Extensions {

@@ -2,8 +2,9 @@
 
 use super::{delete_all, full, remover};
 use crate::verify::copies::copy;
-use crate::verify::fixture::{Fixture, store_of};
+use crate::verify::fixture::{Fixture, everything, id, store_of};
 use coffer_repo::points::{Correction, Scope, WrongClock};
+use coffer_repo::verify::WrongRows;
 use coffer_repo::{Repository, SnapshotStatus};
 use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
@@ -63,4 +64,47 @@ async fn the_next_check_completes_the_markers_of_a_wrong_clock() {
             assert_eq!(elsewhere.iter().filter(|point| point.misdated).count() == 3, succeeds);
         }
     }
+}
+
+async fn wrong_rows_in(repository: &Repository, label: &str) -> WrongRows {
+    let identity = WrongRows::identity_of(&repository.read_info(&id(label)).await.unwrap());
+    WrongRows::new(id(label), identity, WrongRows::problem_in("d.t"))
+}
+
+async fn is_listed_ok(repository: &Repository, label: &str) -> bool {
+    let listed = repository.overview(Some(label)).await.unwrap().0;
+    listed.iter().any(|one| one.entry.status == SnapshotStatus::Complete && one.health.damage().is_none())
+}
+
+#[tokio::test]
+async fn an_interrupted_copy_of_wrong_rows_is_never_listed_as_ok() {
+    let fixture = Fixture::new(false).await;
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    source.record_wrong_rows(&wrong_rows_in(&source, "s1").await).await.unwrap();
+    for stop in 2.. {
+        let store = Arc::new(MemoryStore::new());
+        let target = Repository::create(store.clone(), "r", 1).await.unwrap().0;
+        let filling = Arc::new(Faulty::new(store, move |call| full(call).filter(|_| call.number >= stop)));
+        let report = copy(&source, &fixture.open(filling.clone()).await.unwrap(), None).await;
+        assert!(!is_listed_ok(&target, "s1").await, "{stop}");
+        if filling.calls() < stop {
+            assert!(report.unwrap().error().is_none() && is_listed_ok(&target, "s0").await);
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_mark_that_full_storage_refused_counts_until_a_verification_stores_it() {
+    let fixture = Fixture::new(false).await;
+    let store = store_of(&fixture.objects).await;
+    let elsewhere = fixture.open(store.clone()).await.unwrap();
+    let namesake = WrongRows::new(id("s0"), "another snapshot".to_owned(), WrongRows::problem_in("d.t"));
+    let known = vec![wrong_rows_in(&elsewhere, "s1").await, namesake];
+    let filled = fixture.open(Arc::new(Faulty::new(store, full))).await.unwrap().with_wrong_rows(known.clone());
+    assert!(filled.record_wrong_rows(&known[0]).await.is_err());
+    assert!(!is_listed_ok(&filled, "s1").await && is_listed_ok(&elsewhere, "s1").await);
+    let report = elsewhere.clone().with_wrong_rows(known).verify_and_record(&everything(), &()).await.unwrap();
+    assert_eq!(report.damaged_snapshots, 1);
+    assert!(!is_listed_ok(&elsewhere, "s1").await && is_listed_ok(&elsewhere, "s0").await);
 }

@@ -7,7 +7,6 @@ use super::{select, sizes};
 use crate::context::Context;
 use crate::repository::findings::Findings;
 use crate::repository::wrong_rows;
-use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{numbered, within};
 use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::database::{STANDBY_OWNER, portable};
@@ -48,12 +47,10 @@ pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>)
             .await
             .map_err(|error| no_info(request.snapshot.label(), &error))?,
     };
-    let loaded = load_from(open.clone(), &context.config, request, &mut findings).boxed().await;
+    let loaded = load_from(open.clone(), context, request, &mut findings).boxed().await;
     findings.record(context, &repository, &open).boxed().await?;
     let mut loaded = loaded?;
-    let (info, warnings) = (&loaded.info, &mut loaded.request.warnings);
-    context.meta.view(|state| wrong_rows::warn_if_known(state, info, warnings));
-    wrong_rows::warn_if_marked(&open, info, warnings).await?;
+    wrong_rows::warn_if_marked(&open, &loaded.info, &mut loaded.request.warnings).await?;
     if loaded.contents.is_some() {
         // A new leader must not take the standby's tablets for lost.
         context.live_backends().await;
@@ -64,7 +61,7 @@ pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>)
 /// Like [`load`], but only reads.
 pub(crate) async fn load_from<'a>(
     open: coffer_repo::Repository,
-    config: &Config,
+    context: &Context,
     mut request: RestoreRequest<'a>,
     findings: &mut Findings,
 ) -> Result<Loaded<'a>> {
@@ -77,12 +74,13 @@ pub(crate) async fn load_from<'a>(
     check_source(&info, label, source)?;
     select::check_whole(&lost_partitions(listed.as_ref()), objects, label)?;
     let role = stored_properties(listed, warnings);
+    context.meta.view(|state| wrong_rows::warn_if_known(state, &info, warnings));
     warnings.extend(select::nothing_excluded(&meta, objects, label));
     let past = is_whole_past.then(|| meta.clone());
     let (mut selected, selected_views) = select::select(meta, objects, label)?;
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
     let partitions = selected.iter().flat_map(|one| &one.table.partitions);
-    config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
+    context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let timeout = Duration::from_millis(Timeouts::current().repository_ms);
     let (is_pass, mut contents) = (request.options.mirror && request.properties.contains_key(STANDBY_OWNER), None);
     let listing = if is_pass && info.content == Content::All {
