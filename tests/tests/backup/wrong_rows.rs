@@ -26,15 +26,20 @@ async fn date_ahead(db: &Database<'_>, label: &str) -> Outcome {
     let mut changes = vec![(old, "2100-01-01-00-00-00".to_owned())];
     // In this order the info, which names the other objects, comes last.
     for path in db.files(&format!("__ss_{label}")).into_iter().rev() {
-        let redate = |text: String| changes.iter().fold(text, |text, (old, new)| text.replace(old, new));
-        let (name, old) = (redate(path.display().to_string()), std::fs::read_to_string(&path)?);
-        let mut new = redate(old.clone());
-        if name.contains("__info_") {
-            let mut info: serde_json::Value = serde_json::from_str(&new)?;
-            info["backup_time_ms"] = 4_102_444_800_000_u64.into();
-            new = info.to_string();
+        let old = std::fs::read(&path)?;
+        let (mut name, mut new) = (path.display().to_string(), old.clone());
+        for (from, to) in &changes {
+            name = name.replace(from, to);
+            for (at, _) in old.windows(from.len()).enumerate().filter(|(_, bytes)| *bytes == from.as_bytes()) {
+                new[at..at + to.len()].copy_from_slice(to.as_bytes());
+            }
         }
-        let [old_hash, new_hash] = [&old, &new].map(|text| blake3::hash(text.as_bytes()).to_string());
+        if name.contains("__info_") {
+            let mut info: serde_json::Value = serde_json::from_slice(&new)?;
+            info["backup_time_ms"] = 4_102_444_800_000_u64.into();
+            new = serde_json::to_vec(&info)?;
+        }
+        let [old_hash, new_hash] = [&old, &new].map(|bytes| blake3::hash(bytes).to_string());
         std::fs::remove_file(path)?;
         std::fs::write(name.replace(&old_hash, &new_hash), new)?;
         changes.push((old_hash, new_hash));
@@ -250,5 +255,21 @@ async fn restoring_all_databases_warns_after_the_marked_snapshot_is_dropped() ->
     sql.job_end("SHOW VERIFY").await?;
     let changes = format!("{:?}", sql.table("RESTORE ALL DATABASES FROM d").await?);
     assert!(changes.contains("snapshot older") && changes.contains("found wrong rows"), "{changes}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_was_detached_during_the_drill_is_damaged_after_the_finding_is_cleared() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    let attach = db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ");
+    db.run(&attach).await?;
+    db.run("COPY SNAPSHOT s FROM d TO far").await?;
+    db.sql().job_finished("SHOW COPY").await?;
+    db.run("DROP REPOSITORY far").await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    drill_new_backup(&db).await?;
+    db.run(&attach).await?;
+    assert!(drill(&db, "VERIFY REPOSITORY far").await?.get("Damage").contains("wrong rows"));
     Ok(())
 }

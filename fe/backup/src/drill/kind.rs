@@ -39,7 +39,7 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 const MAX_LISTED_FAULTS: usize = 50;
 /// Downloads cost money, so a drill gives up on one batch after this many failures instead of retrying until its timeout.
 const MAX_FAILURES: u32 = 6;
-const NOT_NEW: &str = "The wrong rows of an earlier drill may remain, so take a new full backup and drill that. This snapshot is too old to clear";
+const NOT_NEW: &str = "The wrong rows of an earlier drill may remain, so take a new full backup and drill that. This snapshot predates that drill or the last 8 backups";
 const NOT_COVERED: &str =
     "The wrong rows of an earlier drill may remain, so drill a full backup of all tables. This drill left out";
 
@@ -206,7 +206,7 @@ impl Runner<'_> {
         for repository in self.context.meta.view(|state| Vec::from_iter(state.repositories.values().cloned())) {
             if let Err(error) = wrong_rows::dated_later(self.context, &repository, info, &mut self.drill).await {
                 let what = format!(
-                    "Older snapshots that a wrong clock dated in repository {} get no warning about wrong rows",
+                    "Repository {} could not be listed, so only timestamps tell which of its snapshots may share the earlier wrong rows",
                     repository.name
                 );
                 self.warn(what, info.database.clone(), Some(error.to_string()));

@@ -23,17 +23,6 @@ pub(super) fn record_wrong_rows(state: &mut State, job: JobId, drill: &Drill, no
     fail(record, job.id, drill, &found.problem, now_ms);
 }
 
-pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
-    forget_dropped_databases(state);
-    record_end(state, job, drill);
-    // A marked snapshot is kept while the finding stands, for a copy that was under way or a repository attached later.
-    let mut known = std::mem::take(&mut state.resilience.wrong_snapshots);
-    known.retain(|one| {
-        !one.is_marked || one.db.is_some_and(|db| state.databases.contains_key(&db) && state.found_wrong_rows(db))
-    });
-    state.resilience.wrong_snapshots = known;
-}
-
 /// A finding of wrong rows outlives its database, which may still be recovered or restored.
 fn forget_dropped_databases(state: &mut State) {
     let drilled = &mut state.resilience.drilled;
@@ -48,7 +37,8 @@ fn has_suspects(record: &DrillRecord) -> bool {
     record.had_wrong_rows || !record.suspect_before.is_empty()
 }
 
-fn record_end(state: &mut State, job: &VerifyJob, drill: &Drill) {
+pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
+    forget_dropped_databases(state);
     let has_result = job.result.is_some() || drill.faults > 0 && state.rules >= feature_version::CLAIMS;
     let Some(db) = drill.db.filter(|_| drill.schedule.is_some() || has_result) else { return };
     let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
@@ -181,16 +171,15 @@ mod tests {
         assert!(sample.state.found_wrong_rows(sample.db));
         (1..=100).for_each(|identity| report(&mut sample, found_by, identity, true));
         finish(&mut sample, found_by);
-        for (backup, timestamp, stands, kept) in
-            [(found_by.0 - 1, "2099", true, 100), (found_by.0 + 1, "2001", false, 1)]
-        {
+        for (backup, timestamp, stands) in [(found_by.0 - 1, "2099", true), (found_by.0 + 1, "2001", false)] {
             let (backup_job, timestamp) = (Some(JobId(backup)), timestamp.to_owned());
             let job =
                 start(&mut sample, Drill { backup_job, timestamp, has_rechecked_database: true, ..Drill::default() });
             finish(&mut sample, job);
-            let state = &sample.state;
-            assert_eq!((state.found_wrong_rows(sample.db), state.resilience.wrong_snapshots.len()), (stands, kept));
+            assert_eq!(sample.state.found_wrong_rows(sample.db), stands);
         }
+        let kept = &sample.state.resilience.wrong_snapshots;
+        assert_eq!((kept.len(), kept[0].is_marked), (100, false));
     }
 
     #[test]

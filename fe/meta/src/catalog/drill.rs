@@ -77,7 +77,7 @@ pub struct WrongSnapshot {
     /// Tells its copies from other snapshots with the same label and timestamp.
     pub identity: String,
     pub problem: String,
-    /// Whether all repositories that had it have stored the finding.
+    /// Whether all attached repositories that had it have stored the finding. Such an entry is evicted first.
     pub is_marked: bool,
 }
 

@@ -51,7 +51,8 @@ pub struct Extensions {
     /// When a client last stored an export of the metadata. `None` before feature version 17.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exported_ms: Option<u64>,
-    /// The findings of wrong rows that a repository may lack, oldest first. Empty before feature version 17.
+    /// The last findings of wrong rows, oldest first. They stay, because a repository with a copy may be attached at any
+    /// time. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_snapshots: Vec<WrongSnapshot>,
 }
