@@ -73,7 +73,7 @@ impl PausableCluster {
         self.backends_have_nothing().await?;
         eventually("the repository has nothing of the job", LIMIT, || async {
             let left = files(&self.cluster.repos());
-            ensure!(left.len() == objects, "{left:?}");
+            ensure!(left.len() == objects, "expected {objects} objects: {left:?}");
             Ok(())
         })
         .await
@@ -150,7 +150,12 @@ async fn cancel_works_in_every_state_before_commit_and_is_rejected_after() -> Ou
     }
     held.sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     held.sql.job_finished(BACKUP).await?;
-    let (timestamp, objects) = (held.sql.timestamp("r", "s").await?, files(&held.cluster.repos()).len());
+    // The last cancelled job may still be cleaning up, and its temporary objects do not count.
+    let mut lasting = files(&held.cluster.repos());
+    lasting.retain(|path| {
+        ["/__repo_info", "/__ss_s/__", "/packs/"].iter().any(|part| path.to_string_lossy().contains(part))
+    });
+    let (timestamp, objects) = (held.sql.timestamp("r", "s").await?, lasting.len());
     let over = restore(&timestamp, "ON (t)");
     for when in [
         "PENDING",
