@@ -1,12 +1,14 @@
 //! Which jobs are stalled or paused, how they are cancelled, and which give way to a new job.
 
+use crate::catalog::backup_history::{BackupHistory, PastBackup};
+use crate::catalog::drill::{DrillRecord, WrongSnapshot};
 use crate::catalog::job::{BackupJob, JobError};
 use crate::catalog::job_condition::{Activity, Pause, Stall};
 use crate::command::{Command, CopyEnd, Extension};
 use crate::error::Result;
 use crate::feature_version;
 use crate::jobs::JobRef;
-use crate::limits::{MAX_RUNNING_COPIES, MAX_RUNNING_DRILLS};
+use crate::limits::{MAX_RUNNING_COPIES, MAX_RUNNING_DRILLS, MAX_WRONG_SNAPSHOTS};
 use crate::lookup::job_conflict;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
@@ -54,6 +56,18 @@ impl State {
         self.resilience.drilled.get(&db).is_some_and(|records| records.values().any(|record| record.had_wrong_rows))
     }
 
+    /// Like [`State::found_wrong_rows`], including a finding that has been cleared.
+    pub fn ever_found_wrong_rows(&self, db: DbId) -> bool {
+        self.resilience.drilled.get(&db).is_some_and(|records| records.values().any(DrillRecord::has_suspects))
+    }
+
+    /// The finding that the cluster must forget to make room for `found`.
+    pub fn finding_evicted_by(&self, found: &WrongSnapshot) -> Option<&WrongSnapshot> {
+        let known = &self.resilience.wrong_snapshots;
+        let needs_room = known.len() >= MAX_WRONG_SNAPSHOTS && known.iter().all(|one| one.identity != found.identity);
+        known.iter().find(|one| one.is_marked).or(known.first()).filter(|_| needs_room)
+    }
+
     /// Whether this snapshot may share such rows. It may if it is older than the one that cleared the finding.
     pub fn may_have_wrong_rows(&self, db: DbId, label: &str, timestamp: &str) -> bool {
         let mut records = self.resilience.drilled.get(&db).into_iter().flat_map(|records| records.values());
@@ -67,8 +81,16 @@ impl State {
 
     /// The job that took a snapshot, if it is among the database's recent backups. Job ids do not depend on a clock.
     pub fn backup_job(&self, db: DbId, label: &str, timestamp: &str) -> Option<JobId> {
-        let backups = self.repositories.values().flat_map(|repository| self.past_backups(db, repository));
-        backups.filter(|past| past.label == label && past.timestamp == timestamp).map(|past| past.job).min()
+        self.recent_backups(db)
+            .filter(|past| past.label == label && past.timestamp == timestamp)
+            .map(|past| past.job)
+            .min()
+    }
+
+    /// The database's recent backups to all repositories, in no order.
+    pub(crate) fn recent_backups(&self, db: DbId) -> impl Iterator<Item = &PastBackup> {
+        let histories = [self.backup_history.get(&db), self.resilience.migrations.ordinary_backups.get(&db)];
+        histories.into_iter().flatten().flat_map(BackupHistory::all)
     }
 
     /// Each drill takes disk space, so few run at once. A scheduled one waits for all that are not stalled or paused, but

@@ -1,8 +1,7 @@
 //! The content of a health record, which stores verification results.
 
 use crate::format::checksum::Checksum;
-use crate::format::info::SnapshotInfo;
-use crate::format::info::is_default;
+use crate::format::info::{SnapshotInfo, is_default};
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::pack::BlobEntry;
 use serde::{Deserialize, Serialize};

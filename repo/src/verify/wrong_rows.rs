@@ -5,9 +5,10 @@ use super::report::Finding;
 use crate::format::health::WrongRows;
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
+use crate::format::summary::SnapshotSummary;
 use crate::read::health::{Health, Wanted};
 use crate::repository::Repository;
-use crate::repository::objects::{if_present, unless_transient};
+use crate::repository::objects::{concurrently, if_present, unless_transient};
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::BTreeSet;
@@ -42,27 +43,33 @@ impl Repository {
 
     /// Adds the marks of [`Repository::with_wrong_rows`]. Costs one listing for each wanted one that `health` lacks.
     pub(crate) async fn add_known_wrong_rows(&self, health: &mut Health, wanted: Wanted<'_>) -> Result<()> {
-        for found in self.known_wrong_rows.iter() {
+        let is_lacking = |found: &&WrongRows| wanted.has(&found.id) && health.wrong_rows(&found.id).is_none();
+        let lacking = self.known_wrong_rows.iter().filter(is_lacking).cloned().collect();
+        let if_stored = |found: WrongRows| {
             // A snapshot whose info is unreadable is not listed as OK anyway.
-            if wanted.has(&found.id)
-                && health.wrong_rows(&found.id).is_none()
-                && unless_transient(self.has_snapshot_with(found).boxed().await)?.unwrap_or(false)
-            {
-                health.snapshots.entry(found.id.clone()).or_default().metadata_damage = Some(found.problem.clone());
-            }
+            async move { Ok(unless_transient(self.has_snapshot_with(&found).await)?.unwrap_or(false).then_some(found)) }
+                .boxed()
+        };
+        for found in concurrently(lacking, if_stored).await?.into_iter().flatten() {
+            health.snapshots.entry(found.id).or_default().metadata_damage = Some(found.problem);
         }
         Ok(())
     }
 
     /// Whether any snapshot of the same database as `info` is marked.
     pub async fn has_wrong_rows_in_database(&self, info: &SnapshotInfo) -> Result<bool> {
+        let marked = self.snapshots_with_wrong_rows().await?;
+        Ok(marked.iter().any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
+    }
+
+    /// All marked snapshots.
+    pub async fn snapshots_with_wrong_rows(&self) -> Result<Vec<SnapshotSummary>> {
         let labels = self.recorded_health(Wanted::Only(&BTreeSet::new())).await?.wrong_labels;
         if labels.is_empty() {
-            return Ok(false);
+            return Ok(Vec::new());
         }
         let listed = self.summaries(labels.into_iter().collect()).await?;
-        let mut marked = listed.iter().filter(|one| one.health.wrong_rows().is_some()).flat_map(|one| &one.summary);
-        Ok(marked.any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
+        Ok(listed.into_iter().filter(|one| one.health.wrong_rows().is_some()).filter_map(|one| one.summary).collect())
     }
 
     /// The text of the snapshot's mark.

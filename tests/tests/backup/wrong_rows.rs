@@ -222,6 +222,66 @@ async fn a_finding_counts_before_the_drill_has_marked_the_snapshot() -> Outcome 
     db.run("CANCEL VERIFY").await?;
     assert_eq!(db.show_snapshot("s").await?.get("State"), "DAMAGED");
     assert!(restore_warns(&mut db.sql(), "older").await?);
+    let other = site.peer().await?;
+    other.cluster.sql().run(&db.create_repository).await?;
+    eventually("another cluster sees the mark", TIMEOUT, || async {
+        ensure!(
+            other.cluster.sql().query("SHOW SNAPSHOT ON d WHERE SNAPSHOT = 's'").await?[0].get("State") == "DAMAGED"
+        );
+        Ok(())
+    })
+    .await?;
+    let job = db.sql().job_end("SHOW VERIFY").await?;
+    assert!(job.get("Damage").contains("d.wrong") && job.get("Warnings").contains("run VERIFY SNAPSHOT"), "{job:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_older_snapshots_after_the_database_is_restored_here_or_elsewhere() -> Outcome {
+    for is_cluster_lost in [false, true] {
+        let site = Site::small().await?;
+        let (db, other) = (forged(&site).await?, site.peer().await?);
+        db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+        let right = db.run_schedule().await?;
+        db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
+        assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+        let (cluster, recovery) = match is_cluster_lost {
+            false => (&site.cluster, ["DROP DATABASE d", "RESTORE SNAPSHOT d.s FROM d"]),
+            true => (&other.cluster, [db.create_repository.as_str(), "RESTORE ALL DATABASES FROM d"]),
+        };
+        let mut sql = cluster.sql();
+        for statement in recovery {
+            sql.run(statement).await?;
+        }
+        sql.job_finished("SHOW RESTORE FROM d").await?;
+        for verb in ["RESUME", "RUN", "RUN"] {
+            sql.run(&format!("{verb} BACKUP SCHEDULE d")).await?;
+            eventually("the schedule is idle", TIMEOUT, || async {
+                ensure!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?[0].get("Activity") == "IDLE");
+                Ok(())
+            })
+            .await?;
+        }
+        let rows = sql.table("EXPLAIN BACKUP SCHEDULE d").await?;
+        assert!(rows.iter().any(|row| row.contains(&right) && row.concat().contains("found wrong rows")), "{rows:?}");
+        assert_eq!(rows.len(), 2, "the new database's snapshots expire: {rows:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_drill_is_not_cleared_by_an_older_snapshot_with_a_later_date() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    date_ahead(&db, "older").await?;
+    for path in db.files("__ss_s").iter().filter(|path| path.to_string_lossy().contains("__meta_")) {
+        std::fs::write(path, "damaged")?;
+    }
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    let job = drill(&db, &DRILL.replace(" s ", " older ")).await?;
+    assert_eq!((job.get("Status"), db.protection().await?.get("DrillStatus")), ("[OK]", "FAILED"));
+    drill_new_backup(&db).await?;
+    assert_eq!(db.protection().await?.get("DrillStatus"), "OK");
     Ok(())
 }
 

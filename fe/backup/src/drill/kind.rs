@@ -67,6 +67,8 @@ impl JobKind for Drilling {
     }
 
     async fn clean_up(&self, job: &JobContext) -> Result<()> {
+        // A new leader repeats the cleanup as long as the hidden database exists, so that is erased last.
+        wrong_rows::mark_after_cancel(&job.context, job.id).boxed().await;
         hidden::erase(&job.context, job.id).await
     }
 
@@ -119,13 +121,12 @@ struct Runner<'a> {
 }
 
 fn result(drill: Drill) -> VerifyResult {
-    let describe = |(what, (count, example))| format!("{what}: {count} partition(s), such as {example}");
     VerifyResult {
         snapshots: 1,
         bytes: drill.bytes,
         damaged_objects: drill.faults,
+        warnings: drill.warnings(),
         damage: drill.damage,
-        warnings: drill.uncompared.into_iter().map(describe).collect(),
         ..VerifyResult::default()
     }
 }
@@ -159,8 +160,7 @@ impl Runner<'_> {
                 checked.inspect_err(|_| _ = failures.fetch_add(1, Ordering::Relaxed))?;
                 failures.store(0, Ordering::Relaxed);
                 if let Some(partition) = self.drill.damage.iter().find_map(|fault| fault.partitions.first()) {
-                    let found = wrong_rows::finding(self.drill.db, &info, WrongRows::problem_in(partition));
-                    self.drill.wrong_snapshot.get_or_insert(found);
+                    self.note_wrong_rows(&info, WrongRows::problem_in(partition));
                 }
                 self.drill.next = last.partition.id + 1;
             }
@@ -179,7 +179,7 @@ impl Runner<'_> {
     async fn conclude(&mut self, info: &SnapshotInfo, drilled: &[Part<'_>], is_whole_snapshot: bool) -> Result<()> {
         // The live rows may be gone by now, or have been restored from this very snapshot.
         if let Some(problem) = self.known_wrong_rows.take() {
-            self.drill.wrong_snapshot = Some(wrong_rows::finding(self.drill.db, info, problem.clone()));
+            self.note_wrong_rows(info, problem.clone());
             self.fault(info.label.clone(), None, problem);
             return Ok(());
         }
@@ -214,18 +214,32 @@ impl Runner<'_> {
         }
     }
 
+    fn note_wrong_rows(&mut self, info: &SnapshotInfo, problem: String) {
+        let found = &*self.drill.wrong_snapshot.get_or_insert_with(|| wrong_rows::finding(info, problem));
+        if let Some(evicted) = self.context.meta.view(|state| state.finding_evicted_by(found).cloned()) {
+            let what = format!(
+                "The cluster's list of snapshots with wrong rows is full and has lost '{}' of {}. Drop its copies in detached or unwritable repositories, which may be listed as OK. The new entry",
+                evicted.label, evicted.timestamp
+            );
+            self.warn(what, self.last_faulty(), None);
+        }
+    }
+
+    fn last_faulty(&self) -> String {
+        self.drill.damage.last().map_or(self.job.label(), |fault| &fault.object).to_owned()
+    }
+
     /// Marks the snapshot and its copies if the drill has saved a finding of wrong rows.
     async fn mark_wrong_rows(&mut self) -> Result<()> {
         let Some(found) = self.drill.wrong_snapshot.as_mut().filter(|_| !self.has_marked) else { return Ok(()) };
         failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("MARKING")).await;
         let refusals = wrong_rows::mark(self.context, found).await;
         (found.is_marked, self.has_marked) = (refusals.is_empty(), true);
-        let example = self.drill.damage.last().map(|fault| fault.object.clone()).unwrap_or_default();
         for (repository, error) in refusals {
             let what = format!(
                 "Other clusters may list the snapshot as OK, because repository {repository} did not record the wrong rows"
             );
-            self.warn(what, example.clone(), Some(error.to_string()));
+            self.warn(what, self.last_faulty(), Some(error.to_string()));
         }
         self.save().await
     }

@@ -9,7 +9,7 @@ use coffer_fe_meta::catalog::drill::{Drill, WrongSnapshot};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::SnapshotInfo;
 use coffer_repo::verify::WrongRows;
 use coffer_stdx::{Error, Result};
@@ -20,9 +20,9 @@ use std::collections::HashSet;
 /// The most snapshots that [`dated_later`] may put into the metadata.
 const MAX_DATED_LATER: usize = 10_000;
 
-pub(super) fn finding(db: Option<DbId>, info: &SnapshotInfo, problem: String) -> WrongSnapshot {
+pub(super) fn finding(info: &SnapshotInfo, problem: String) -> WrongSnapshot {
     let mut found = WrongSnapshot::default();
-    (found.db, found.label, found.timestamp) = (db, info.label.clone(), info.timestamp.clone());
+    (found.label, found.timestamp) = (info.label.clone(), info.timestamp.clone());
     (found.identity, found.problem) = (WrongRows::identity_of(info), problem);
     found
 }
@@ -35,6 +35,18 @@ pub(super) async fn mark(context: &Context, found: &WrongSnapshot) -> Vec<(Strin
         Some((repository.name, error))
     };
     join_all(repositories.into_iter().map(attempt)).await.into_iter().flatten().collect()
+}
+
+/// Marks the snapshot of a drill that was cancelled before it had done so.
+pub(super) async fn mark_after_cancel(context: &Context, job: JobId) {
+    let unmarked = context.meta.view(|state| {
+        state.verifications.get(&job)?.error.as_ref()?;
+        state.extensions().drills.get(&job)?.wrong_snapshot.clone().filter(|found| !found.is_marked)
+    });
+    let Some(found) = unmarked else { return };
+    for (repository, error) in mark(context, &found).await {
+        tracing::warn!(%job, repository, %error, "cannot record the wrong rows that a cancelled drill has found");
+    }
 }
 
 async fn mark_in(context: &Context, repository: &Repository, found: &WrongSnapshot) -> Result<()> {

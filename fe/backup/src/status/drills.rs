@@ -24,7 +24,7 @@ pub(super) fn wrong_rows(state: &State, db: DbId) -> impl Iterator<Item = String
 
 /// A manual backup can clear the finding, but the schedule's archive and copy still start from its own last backup.
 pub(super) fn suspect_backup(state: &State, schedule: &Schedule, database: &Database) -> Option<String> {
-    if state.found_wrong_rows(database.id) || !state.may_have_wrong_rows(database.id, "", "") {
+    if state.found_wrong_rows(database.id) || !state.ever_found_wrong_rows(database.id) {
         return None;
     }
     let (label, name) = (&schedule.targets.get(&database.name)?.success.as_ref()?.label, &schedule.spec.name);

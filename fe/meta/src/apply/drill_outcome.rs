@@ -5,42 +5,61 @@ use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
 use crate::feature_version;
-use crate::limits::{MAX_DROPPED_WITH_WRONG_ROWS, MAX_WRONG_SNAPSHOTS};
+use crate::limits::MAX_DROPPED_WITH_WRONG_ROWS;
 use crate::state::State;
-use coffer_proto::ids::{JobId, RepositoryId};
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
+
+/// The timestamps and jobs of a database's recent backups. Empty before feature version 17.
+struct BackupOrder(Vec<(String, JobId)>);
+
+impl BackupOrder {
+    fn of(state: &State, db: DbId) -> BackupOrder {
+        let backups = state.recent_backups(db).filter(|_| state.rules >= feature_version::CLAIMS);
+        BackupOrder(backups.map(|past| (past.timestamp.clone(), past.job)).collect())
+    }
+
+    /// Compares the drill's snapshot with the one of this timestamp. Timestamps may be wrong, so job ids decide if known.
+    /// `None` if the drill's snapshot has the later timestamp, but is not among the recent backups.
+    fn is_same_or_newer(&self, drill: &Drill, timestamp: &str) -> Option<bool> {
+        let job = self.0.iter().filter(|(one, _)| one == timestamp).map(|(_, job)| *job).min();
+        match job.zip(drill.backup_job) {
+            _ if drill.timestamp == timestamp || timestamp.is_empty() => Some(true),
+            Some((job, drilled)) => Some(drilled >= job),
+            None if drill.timestamp.as_str() < timestamp => Some(false),
+            None => (drill.backup_job.is_some() || self.0.is_empty()).then_some(true),
+        }
+    }
+}
 
 /// Wrong rows count as soon as a batch has found them, because the drill may run or be paused for days.
 pub(super) fn record_wrong_rows(state: &mut State, job: JobId, drill: &Drill, now_ms: u64) {
     let Some(found) = &drill.wrong_snapshot else { return };
+    let replaced = state.finding_evicted_by(found).unwrap_or(found).identity.clone();
     let known = &mut state.resilience.wrong_snapshots;
-    known.retain(|one| one.identity != found.identity);
-    if known.len() >= MAX_WRONG_SNAPSHOTS {
-        known.remove(known.iter().position(|one| one.is_marked).unwrap_or(0));
-    }
+    known.retain(|one| one.identity != replaced);
     known.push(found.clone());
     let Some((db, job)) = drill.db.zip(state.verifications.get(&job)) else { return };
+    let order = BackupOrder::of(state, db);
     let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
-    fail(record, job.id, drill, &found.problem, now_ms);
+    fail(record, job.id, drill, &order, &found.problem, now_ms);
 }
 
 /// A finding of wrong rows outlives its database, which may still be recovered or restored.
 fn forget_dropped_databases(state: &mut State) {
     let drilled = &mut state.resilience.drilled;
     let dropped = drilled.iter().filter(|(db, _)| !state.databases.contains_key(db));
-    let suspect = dropped.filter(|(_, all)| state.rules >= feature_version::CLAIMS && all.values().any(has_suspects));
+    let suspect = dropped
+        .filter(|(_, all)| state.rules >= feature_version::CLAIMS && all.values().any(DrillRecord::has_suspects));
     let suspect = Vec::from_iter(suspect.map(|(db, _)| *db));
     let kept = &suspect[suspect.len().saturating_sub(MAX_DROPPED_WITH_WRONG_ROWS)..];
     drilled.retain(|db, _| state.databases.contains_key(db) || kept.contains(db));
-}
-
-fn has_suspects(record: &DrillRecord) -> bool {
-    record.had_wrong_rows || !record.suspect_before.is_empty()
 }
 
 pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
     forget_dropped_databases(state);
     let has_result = job.result.is_some() || drill.faults > 0 && state.rules >= feature_version::CLAIMS;
     let Some(db) = drill.db.filter(|_| drill.schedule.is_some() || has_result) else { return };
+    let order = BackupOrder::of(state, db);
     let record = state.resilience.drilled.get_or_default(db).entry(job.spec.repository).or_default();
     let at_ms = job.times.finished;
     record.scheduled_ms = drill.schedule.as_ref().map(|_| at_ms).or(record.scheduled_ms);
@@ -61,25 +80,29 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             // A later snapshot may share the wrong rows, so only a comparison clears them.
             let has_compared_all = drill.rows_compared == drill.rows_restored
                 && (drill.has_rechecked_database || state.rules < feature_version::CLAIMS);
-            if is_new_enough(record, drill) && (!record.had_wrong_rows || has_compared_all) {
+            if is_new_enough(record, drill, &order) && (!record.had_wrong_rows || has_compared_all) {
                 clear(record, drill);
             }
             record.next = if drill.schedule.is_some() { drill.next } else { record.next };
             // A drill in any repository clears the finding of a dropped one.
             for (id, record) in state.resilience.drilled.get_or_default(db) {
-                if has_compared_all && !state.repositories.contains_key(id) && is_new_enough(record, drill) {
+                if has_compared_all && !state.repositories.contains_key(id) && is_new_enough(record, drill, &order) {
                     clear(record, drill);
                 }
             }
             return;
         }
     };
-    fail(record, job.id, drill, &problem, at_ms);
+    fail(record, job.id, drill, &order, &problem, at_ms);
 }
 
-fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, problem: &str, at_ms: u64) {
-    record.error = Some(Failure::new(&format!("job {job}: {problem}"), at_ms));
-    record.failed_timestamp = drill.timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
+fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, order: &BackupOrder, problem: &str, at_ms: u64) {
+    let earlier = record.error.replace(Failure::new(&format!("job {job}: {problem}"), at_ms));
+    // The timestamp of a failure that was cleared may be far in the future.
+    let starts_anew = earlier.is_none() && drill.backup_job.is_some();
+    if starts_anew || order.is_same_or_newer(drill, &record.failed_timestamp) != Some(false) {
+        record.failed_timestamp.clone_from(&drill.timestamp);
+    }
     let found_by = drill.wrong_snapshot.as_ref().map(|_| job);
     record.had_wrong_rows |= found_by.is_some() || drill.damage.iter().any(|fault| !fault.partitions.is_empty());
     record.clears_from = record.clears_from.max(found_by.or(record.clears_from.and(drill.backup_job)));
@@ -87,10 +110,10 @@ fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, problem: &str, at_m
 }
 
 /// Whether the drill's snapshot is new enough to clear the last failure.
-fn is_new_enough(record: &DrillRecord, drill: &Drill) -> bool {
+fn is_new_enough(record: &DrillRecord, drill: &Drill, order: &BackupOrder) -> bool {
     match record.clears_from {
         Some(job) => drill.backup_job >= Some(job),
-        None => drill.timestamp >= record.failed_timestamp,
+        None => order.is_same_or_newer(drill, &record.failed_timestamp) == Some(true),
     }
 }
 
@@ -107,7 +130,7 @@ fn clear(record: &mut DrillRecord, drill: &Drill) {
 pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
     for records in state.resilience.drilled.values_mut() {
         let Some(mut kept) = records.remove(&dropped) else { continue };
-        if state.rules >= feature_version::CLAIMS && has_suspects(&kept) {
+        if state.rules >= feature_version::CLAIMS && kept.has_suspects() {
             kept.error.take_if(|_| !kept.had_wrong_rows);
             records.insert(
                 dropped,
@@ -158,7 +181,7 @@ mod tests {
 
     fn report(sample: &mut Sample, job: JobId, identity: usize, is_marked: bool) {
         let (db, timestamp) = (Some(sample.db), "2050".to_owned());
-        let found = WrongSnapshot { db, identity: identity.to_string(), is_marked, ..WrongSnapshot::default() };
+        let found = WrongSnapshot { identity: identity.to_string(), is_marked, ..WrongSnapshot::default() };
         let drill = Drill { db, timestamp, wrong_snapshot: Some(found), ..with_wrong_rows() };
         crate::apply::drill::record_progress(&mut sample.state, job, &drill, 1).unwrap();
     }
@@ -180,6 +203,8 @@ mod tests {
         }
         let kept = &sample.state.resilience.wrong_snapshots;
         assert_eq!((kept.len(), kept[0].is_marked), (100, false));
+        assert_eq!(sample.state.finding_evicted_by(&kept[50]), None);
+        assert_eq!(sample.state.finding_evicted_by(&WrongSnapshot::default()).unwrap().identity, "2");
     }
 
     #[test]

@@ -49,6 +49,10 @@ fn folder(repository: &Repository) -> String {
 }
 
 impl BackupHistory {
+    pub(crate) fn all(&self) -> &[PastBackup] {
+        &self.0
+    }
+
     /// The last backup, to any repository.
     pub fn newest(&self) -> Option<&PastBackup> {
         self.0.first()

@@ -67,11 +67,20 @@ pub struct Drill {
     pub wrong_snapshot: Option<WrongSnapshot>,
 }
 
+impl Drill {
+    /// One line for each entry of `uncompared`.
+    pub fn warnings(&self) -> Vec<String> {
+        self.uncompared
+            .iter()
+            .map(|(what, (count, example))| format!("{what}: {count} partition(s), such as {example}"))
+            .collect()
+    }
+}
+
 /// A snapshot in which a drill has found wrong rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WrongSnapshot {
-    pub db: Option<DbId>,
     pub label: String,
     pub timestamp: String,
     /// Tells its copies from other snapshots with the same label and timestamp.
@@ -111,4 +120,11 @@ pub struct DrillRecord {
     /// When the last scheduled drill ended, and where the next one starts.
     pub scheduled_ms: Option<u64>,
     pub next: u64,
+}
+
+impl DrillRecord {
+    /// Whether some snapshots may have wrong rows, even if the finding has been cleared.
+    pub(crate) fn has_suspects(&self) -> bool {
+        self.had_wrong_rows || !self.suspect_before.is_empty()
+    }
 }

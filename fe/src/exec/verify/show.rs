@@ -60,7 +60,11 @@ fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result
     let percent = if job.result.is_some() { 100 } else { (u128::from(done) * 100 / u128::from(total.max(1))).min(99) };
     let result = job.result.as_ref();
     let count = |of: fn(&VerifyResult) -> u64| result.map(|result| of(result).to_string());
-    let damage = result.map(|result| serde_json::to_string(&result.damage)).transpose();
+    // A drill that is cancelled, paused or running shows the faults that it has found so far.
+    let faulty = drill.filter(|drill| drill.faults > 0);
+    let damage = result.map(|result| &result.damage).or(faulty.map(|drill| &drill.damage));
+    let damage = damage.map(serde_json::to_string).transpose();
+    let warnings = result.map(|result| result.warnings.clone()).or_else(|| faulty.map(warnings_so_far));
     let name = |key: &Key| if drill.is_some() { "drill".to_owned() } else { key.to_string() };
     let errors: Vec<String> = progress
         .tasks
@@ -91,16 +95,26 @@ fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result
         Some(total.to_string()),
         count(|result| result.snapshots),
         count(|result| result.packs).filter(|_| drill.is_none()),
-        count(|result| result.damaged_objects),
+        count(|result| result.damaged_objects).or(faulty.map(|drill| drill.faults.to_string())),
         count(|result| result.repaired_packs),
         damage.map_err(|error| Error::bug(format!("write JSON: {error}")))?,
         time(job.times.created),
         time(job.times.finished),
         Some(errors.join(", ")),
-        Some(result.map(|result| result.warnings.join("\n")).unwrap_or_default()),
+        Some(warnings.unwrap_or_default().join("\n")),
         drill.map(|drill| drill.rows_restored.to_string()),
         drill.map(|drill| drill.rows_compared.to_string()),
     ])
+}
+
+fn warnings_so_far(drill: &Drill) -> Vec<String> {
+    let unmarked = drill.wrong_snapshot.iter().filter(|found| !found.is_marked).map(|found| {
+        format!(
+            "Other clusters may list snapshot '{}' as OK, because not every repository has confirmed its record of the wrong rows; run VERIFY SNAPSHOT on each copy",
+            found.label
+        )
+    });
+    drill.warnings().into_iter().chain(unmarked).collect()
 }
 
 /// The share of the snapshot's partitions that a drill restores.

@@ -105,6 +105,9 @@ impl<'a> Evidence<'a> {
             planning.push(self.plan_database(database, newest, series.collect()).boxed());
         }
         let mut plans: Vec<Plan> = stream::iter(planning).buffered(PARALLEL).boxed().collect().await;
+        if let Err(error) = self.keep_for_wrong_rows(&mut plans).boxed().await {
+            plans.iter_mut().for_each(|plan| plan.suspend(error.clone()));
+        }
         let expiring = Vec::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| one.id.clone()));
         match self.protected(context, expiring).await {
             Ok(protected) => plans.iter_mut().for_each(|plan| plan.protect(&protected)),
@@ -118,6 +121,28 @@ impl<'a> Evidence<'a> {
             .boxed()
         };
         Ok(stream::iter(plans).map(check).buffered(PARALLEL).boxed().collect().await)
+    }
+
+    /// A series goes by name, so it continues after its database was dropped and restored, or the cluster was recovered.
+    /// A finding of wrong rows goes by id, and after a recovery only the repository has it.
+    async fn keep_for_wrong_rows(&self, plans: &mut [Plan]) -> Result<()> {
+        let state = self.destination.state;
+        let has_damage = self.listed.iter().any(|one| one.health.metadata_damage.is_some());
+        let needs_marks = plans.iter().flat_map(Plan::expiring).any(|one| has_damage || one.own_database.is_none());
+        let marked = match needs_marks {
+            true => within_more(REPOSITORY, READ_TIMEOUT, self.open.snapshots_with_wrong_rows()).await?,
+            false => Vec::new(),
+        };
+        let databases = BTreeSet::from_iter(marked.iter().map(|one| (&one.cluster_id, one.database_id)));
+        let summaries = self.listed.iter().flat_map(|one| &one.summary);
+        let related = summaries.filter(|one| databases.contains(&(&one.cluster_id, one.database_id)));
+        let related = BTreeSet::from_iter(related.map(|one| &one.id));
+        let stays = |one: &Candidate| match one.own_database.filter(|db| state.ever_found_wrong_rows(*db)) {
+            Some(db) => state.found_wrong_rows(db),
+            None => related.contains(&one.id),
+        };
+        plans.iter_mut().for_each(|plan| plan.keep_if(&Reason::MayHaveLastRightRows, stays));
+        Ok(())
     }
 
     /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires.

@@ -110,6 +110,9 @@ fn describe(reason: &Reason, role: Role) -> String {
     let text = match reason {
         Reason::Rule(period) => return format!("{}{}", role.rule_prefix(), period.shared().rule_suffix()),
         Reason::NoRules => return format!("the schedule has no {} rule", role.rule_prefix()),
+        Reason::MayHaveLastRightRows => {
+            "a drill found wrong rows before its database was dropped or recovered, so it may be the last with the right ones; use DROP SNAPSHOT once you have checked the rows"
+        }
         Reason::Suspended(problem) => return problem.to_string(),
         Reason::Unreadable => "its info file is unreadable",
         Reason::LaterRun => "it is newer than the last finished backup or copy",

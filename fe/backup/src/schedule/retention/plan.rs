@@ -61,6 +61,8 @@ pub(crate) enum Reason {
     StartsArchive,
     /// Nothing of this database expires until the problem is solved; see [`Plan::suspend`].
     Suspended(Error),
+    /// A drill found wrong rows in the backups of its database, and this cluster cannot clear that finding.
+    MayHaveLastRightRows,
     /// It is a copy of a snapshot that is on hold. The next COPY job brings that hold.
     OriginalHeld,
     /// It is under S3 Object Lock. A pass after the lock has ended expires it.
