@@ -238,24 +238,26 @@ async fn a_finding_counts_before_the_drill_has_marked_the_snapshot() -> Outcome 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_keeps_the_older_snapshots_after_the_database_is_restored_here_or_elsewhere() -> Outcome {
-    for is_cluster_lost in [false, true] {
+    let create = "CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
+    for (is_cluster_lost, restore, next) in [
+        (false, "RESTORE SNAPSHOT d.s FROM d", &["DROP SNAPSHOT s ON d"][..]),
+        (true, "RESTORE ALL DATABASES FROM d", &["DROP SNAPSHOT s ON d", "RESUME BACKUP SCHEDULE d"]),
+        (true, "RESTORE SNAPSHOT d.s FROM d", &[create, "ALTER BACKUP SCHEDULE d ADOPT SNAPSHOTS LIKE '%'"]),
+    ] {
         let site = Site::small().await?;
         let (db, other) = (forged(&site).await?, site.peer().await?);
-        db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+        db.run(create).await?;
         let right = db.run_schedule().await?;
         db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
         assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-        let (cluster, recovery) = match is_cluster_lost {
-            false => (&site.cluster, ["DROP DATABASE d", "RESTORE SNAPSHOT d.s FROM d"]),
-            true => (&other.cluster, [db.create_repository.as_str(), "RESTORE ALL DATABASES FROM d"]),
-        };
+        let cluster = if is_cluster_lost { &other.cluster } else { &site.cluster };
         let mut sql = cluster.sql();
-        for statement in recovery {
-            sql.run(statement).await?;
-        }
+        sql.run(if is_cluster_lost { &db.create_repository } else { "DROP DATABASE d" }).await?;
+        sql.run(restore).await?;
         sql.job_finished("SHOW RESTORE FROM d").await?;
-        for verb in ["RESUME", "RUN", "RUN"] {
-            sql.run(&format!("{verb} BACKUP SCHEDULE d")).await?;
+        db.wait_for_leases(0).await?;
+        for statement in next.iter().chain(&["RUN BACKUP SCHEDULE d"; 2]) {
+            sql.run(statement).await?;
             eventually("the schedule is idle", TIMEOUT, || async {
                 ensure!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?[0].get("Activity") == "IDLE");
                 Ok(())

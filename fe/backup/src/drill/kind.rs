@@ -218,7 +218,7 @@ impl Runner<'_> {
         let found = &*self.drill.wrong_snapshot.get_or_insert_with(|| wrong_rows::finding(info, problem));
         if let Some(evicted) = self.context.meta.view(|state| state.finding_evicted_by(found).cloned()) {
             let what = format!(
-                "The cluster's list of snapshots with wrong rows is full and has lost '{}' of {}. Drop its copies in detached or unwritable repositories, which may be listed as OK. The new entry",
+                "The cluster's list of snapshots with wrong rows is full and has lost '{}' of {}. Drop its copies in detached or unwritable repositories, which may be listed as OK. This drill found wrong rows in",
                 evicted.label, evicted.timestamp
             );
             self.warn(what, self.last_faulty(), None);

@@ -1,13 +1,12 @@
 //! The warning for a snapshot that may share the wrong rows which a drill found in another.
 
 use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::drill::WRONG_ROWS;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 use coffer_repo::{Repository, SnapshotInfo};
 use coffer_stdx::Result;
 use futures::FutureExt;
-
-pub(crate) const WRONG_ROWS: &str = "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY and SHOW SNAPSHOT";
 
 /// Warns about what this cluster's drills have found.
 pub(crate) fn warn_if_known(state: &State, info: &SnapshotInfo, warnings: &mut Vec<String>) {

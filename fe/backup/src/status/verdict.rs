@@ -71,7 +71,7 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
         Cause::Unavailable => (AtRisk, "bring back the backend or its disk, or see EXPLAIN RESTORE LOST TABLETS"),
         Cause::Damaged => (
             AtRisk,
-            "run VERIFY REPOSITORY and see SHOW VERIFY, then run REPAIR SNAPSHOT, COPY it back, or take a full backup and drop the damaged one",
+            "run VERIFY REPOSITORY and see SHOW VERIFY, then run REPAIR SNAPSHOT, COPY it back, or take a full backup and drop the damaged one. If it has wrong rows, check the live rows first",
         ),
         Cause::SetAside => (AtRisk, "load the rows that are set aside into a table, or dismiss them"),
         Cause::Unwritable => {

@@ -2,8 +2,10 @@
 
 use crate::catalog::cluster_recovery::{Provenance, Takeover};
 use crate::catalog::database::PAUSE_PARTITION_DROPS;
+use crate::catalog::drill::WRONG_ROWS;
+use crate::feature_version::CLAIMS;
 use crate::state::State;
-use coffer_proto::ids::DbId;
+use coffer_proto::ids::{DbId, JobId};
 use std::collections::BTreeMap;
 
 pub(super) fn take_over(
@@ -20,12 +22,19 @@ pub(super) fn take_over(
 }
 
 /// A restore has brought back a database of a lost cluster.
-pub(super) fn database_recovered(state: &mut State, db: DbId, provenance: Provenance) {
+pub(super) fn database_recovered(state: &mut State, job: JobId, db: DbId, provenance: Provenance) {
     if let Some(database) = state.databases.get_mut(&db) {
         database.properties.insert(PAUSE_PARTITION_DROPS.to_owned(), true.to_string());
     }
     state.resilience.recovered.retain(|db, _| state.databases.contains_key(db));
     state.resilience.recovered.insert(db, provenance);
+    let suspect = &mut state.resilience.recovered_with_wrong_rows;
+    suspect.retain(|db| state.databases.contains_key(db));
+    if state.rules >= CLAIMS
+        && state.restores.get(&job).is_some_and(|job| job.warnings.iter().any(|one| one == WRONG_ROWS))
+    {
+        suspect.insert(db);
+    }
 }
 
 pub(super) fn schedule_resumed(state: &mut State, id: &String) {

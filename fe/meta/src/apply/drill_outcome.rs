@@ -18,16 +18,46 @@ impl BackupOrder {
         BackupOrder(backups.map(|past| (past.timestamp.clone(), past.job)).collect())
     }
 
-    /// Compares the drill's snapshot with the one of this timestamp. Timestamps may be wrong, so job ids decide if known.
-    /// `None` if the drill's snapshot has the later timestamp, but is not among the recent backups.
-    fn is_same_or_newer(&self, drill: &Drill, timestamp: &str) -> Option<bool> {
-        let job = self.0.iter().filter(|(one, _)| one == timestamp).map(|(_, job)| *job).min();
-        match job.zip(drill.backup_job) {
-            _ if drill.timestamp == timestamp || timestamp.is_empty() => Some(true),
-            Some((job, drilled)) => Some(drilled >= job),
-            None if drill.timestamp.as_str() < timestamp => Some(false),
-            None => (drill.backup_job.is_some() || self.0.is_empty()).then_some(true),
+    fn job_of(&self, timestamp: &str) -> Option<JobId> {
+        self.0.iter().filter(|(one, _)| one == timestamp).map(|(_, job)| *job).min()
+    }
+
+    /// A failure from before feature version 17 has only a timestamp.
+    fn failed_backup(&self, record: &DrillRecord) -> Option<JobId> {
+        record.failed_backup.or_else(|| self.job_of(&record.failed_timestamp))
+    }
+
+    /// Whether the drill's snapshot is at least as new as all that have failed. Timestamps may be wrong, so job ids decide.
+    fn is_same_or_newer(&self, record: &DrillRecord, drill: &Drill) -> bool {
+        match self.failed_backup(record) {
+            _ if self.0.is_empty() => drill.timestamp >= record.failed_timestamp,
+            _ if drill.timestamp == record.failed_timestamp => true,
+            Some(failed) => drill.backup_job >= Some(failed),
+            None => drill.backup_job.is_some() || record.failed_timestamp.is_empty(),
         }
+    }
+
+    /// Adds the drill's snapshot to those that have failed. One whose job is unknown counts as the newest backup.
+    fn add_failure(&self, record: &mut DrillRecord, drill: &Drill) {
+        let Some(newest) = self.0.iter().map(|(_, job)| *job).max() else {
+            record.failed_timestamp = drill.timestamp.clone().max(std::mem::take(&mut record.failed_timestamp));
+            return;
+        };
+        if record.error.is_none() {
+            (record.failed_timestamp, record.failed_backup) = (String::new(), None);
+        }
+        if drill.timestamp.is_empty() {
+            return;
+        }
+        let job = drill.backup_job.or_else(|| self.job_of(&drill.timestamp)).unwrap_or(newest);
+        let earlier = self.failed_backup(record);
+        if self.is_same_or_newer(record, drill) {
+            record.failed_timestamp.clone_from(&drill.timestamp);
+        } else {
+            // Either snapshot may be the newer one, so only `failed_backup` decides from now on.
+            record.failed_timestamp.clear();
+        }
+        record.failed_backup = earlier.max(Some(job));
     }
 }
 
@@ -97,12 +127,8 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
 }
 
 fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, order: &BackupOrder, problem: &str, at_ms: u64) {
-    let earlier = record.error.replace(Failure::new(&format!("job {job}: {problem}"), at_ms));
-    // The timestamp of a failure that was cleared may be far in the future.
-    let starts_anew = earlier.is_none() && drill.backup_job.is_some();
-    if starts_anew || order.is_same_or_newer(drill, &record.failed_timestamp) != Some(false) {
-        record.failed_timestamp.clone_from(&drill.timestamp);
-    }
+    order.add_failure(record, drill);
+    record.error = Some(Failure::new(&format!("job {job}: {problem}"), at_ms));
     let found_by = drill.wrong_snapshot.as_ref().map(|_| job);
     record.had_wrong_rows |= found_by.is_some() || drill.damage.iter().any(|fault| !fault.partitions.is_empty());
     record.clears_from = record.clears_from.max(found_by.or(record.clears_from.and(drill.backup_job)));
@@ -113,7 +139,7 @@ fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, order: &BackupOrder
 fn is_new_enough(record: &DrillRecord, drill: &Drill, order: &BackupOrder) -> bool {
     match record.clears_from {
         Some(job) => drill.backup_job >= Some(job),
-        None => order.is_same_or_newer(drill, &record.failed_timestamp) == Some(true),
+        None => order.is_same_or_newer(record, drill),
     }
 }
 
@@ -205,6 +231,25 @@ mod tests {
         assert_eq!((kept.len(), kept[0].is_marked), (100, false));
         assert_eq!(sample.state.finding_evicted_by(&kept[50]), None);
         assert_eq!(sample.state.finding_evicted_by(&WrongSnapshot::default()).unwrap().identity, "2");
+    }
+
+    #[test]
+    fn a_snapshot_from_the_future_that_has_left_the_history_clears_only_its_own_failure() {
+        let order = BackupOrder(vec![("2026".into(), JobId(8)), ("2027".into(), JobId(9))]);
+        let drills = [("2100", None), ("2026", Some(JobId(8))), ("2027", Some(JobId(9)))]
+            .map(|(timestamp, backup_job)| Drill { timestamp: timestamp.into(), backup_job, ..Drill::default() });
+        for (failures, clearing) in [
+            (&[0][..], [true, false, true]),
+            (&[1], [false, true, true]),
+            (&[0, 2], [false, false, true]),
+            (&[0, 1], [false, false, true]),
+            (&[1, 0], [false, false, true]),
+            (&[2, 1], [false, false, true]),
+        ] {
+            let mut record = DrillRecord::default();
+            failures.iter().for_each(|at| fail(&mut record, JobId(10), &drills[*at], &order, "lost", 1));
+            assert_eq!(drills.each_ref().map(|drill| is_new_enough(&record, drill, &order)), clearing, "{failures:?}");
+        }
     }
 
     #[test]

@@ -266,7 +266,7 @@ fn switch(state: &mut State, job: &RestoreJob, now_ms: u64) -> Result<()> {
     if let Some(job) = state.restores.get_mut(&id) {
         job.warnings.extend(warnings);
     }
-    provenance.into_iter().for_each(|from| cluster_recovery::database_recovered(state, db, from));
+    provenance.into_iter().for_each(|from| cluster_recovery::database_recovered(state, id, db, from));
     dispose(state, id, gone, now_ms)
 }
 

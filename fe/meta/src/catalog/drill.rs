@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DRILL_EVERY: &str = "drill_every";
 /// The schedule property that limits the disk space of a drill.
 pub const DRILL_SPACE_LIMIT: &str = "drill_space_limit";
+/// The warning of a restore whose rows may be wrong. The state machine reads it, so the text is part of the log's format.
+pub const WRONG_ROWS: &str = "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY and SHOW SNAPSHOT";
 /// No statement can create a database whose name starts with an underscore.
 const DATABASE_PREFIX: &str = "__drill_";
 
@@ -104,6 +106,9 @@ pub struct DrillRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancelled: Option<Failure>,
     pub(crate) failed_timestamp: String,
+    /// A backup with at least this job id is new enough to clear `error`. `None` before feature version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failed_backup: Option<JobId>,
     /// While this is set, retention keeps all snapshots of the database.
     pub had_wrong_rows: bool,
     /// The timestamp of the snapshot whose drill last cleared `had_wrong_rows`. Empty before feature version 17.

@@ -11,7 +11,7 @@ use crate::catalog::migration::Migrations;
 use crate::catalog::schedule::Moved;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -55,6 +55,9 @@ pub struct Extensions {
     /// time. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_snapshots: Vec<WrongSnapshot>,
+    /// Those of `recovered` in whose backups the lost cluster had found wrong rows. Empty before feature version 17.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recovered_with_wrong_rows: BTreeSet<DbId>,
 }
 
 impl Extensions {

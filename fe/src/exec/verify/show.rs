@@ -110,7 +110,7 @@ fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result
 fn warnings_so_far(drill: &Drill) -> Vec<String> {
     let unmarked = drill.wrong_snapshot.iter().filter(|found| !found.is_marked).map(|found| {
         format!(
-            "Other clusters may list snapshot '{}' as OK, because not every repository has confirmed its record of the wrong rows; run VERIFY SNAPSHOT on each copy",
+            "Other clusters may list snapshot '{}' as OK, because the drill did not see every repository record the wrong rows; run VERIFY SNAPSHOT on each copy to be sure",
             found.label
         )
     });

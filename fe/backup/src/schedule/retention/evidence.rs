@@ -124,7 +124,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// A series goes by name, so it continues after its database was dropped and restored, or the cluster was recovered.
-    /// A finding of wrong rows goes by id, and after a recovery only the repository has it.
+    /// A finding of wrong rows goes by id, and for adopted snapshots only the repository has it.
     async fn keep_for_wrong_rows(&self, plans: &mut [Plan]) -> Result<()> {
         let state = self.destination.state;
         let has_damage = self.listed.iter().any(|one| one.health.metadata_damage.is_some());
@@ -133,7 +133,10 @@ impl<'a> Evidence<'a> {
             true => within_more(REPOSITORY, READ_TIMEOUT, self.open.snapshots_with_wrong_rows()).await?,
             false => Vec::new(),
         };
-        let databases = BTreeSet::from_iter(marked.iter().map(|one| (&one.cluster_id, one.database_id)));
+        let mut databases = BTreeSet::from_iter(marked.iter().map(|one| (&one.cluster_id, one.database_id)));
+        let extensions = state.extensions();
+        let recovered = extensions.recovered_with_wrong_rows.iter().filter_map(|db| extensions.recovered.get(db));
+        databases.extend(recovered.map(|from| (&from.cluster_id, from.database_id)));
         let summaries = self.listed.iter().flat_map(|one| &one.summary);
         let related = summaries.filter(|one| databases.contains(&(&one.cluster_id, one.database_id)));
         let related = BTreeSet::from_iter(related.map(|one| &one.id));
