@@ -267,6 +267,7 @@ async fn retention_keeps_the_older_snapshots_after_the_database_is_restored_here
         let rows = sql.table("EXPLAIN BACKUP SCHEDULE d").await?;
         assert!(rows.iter().any(|row| row.contains(&right) && row.concat().contains("found wrong rows")), "{rows:?}");
         assert_eq!(rows.len(), 2, "the new database's snapshots expire: {rows:?}");
+        assert!(restore_warns(&mut sql, "older").await?);
     }
     Ok(())
 }

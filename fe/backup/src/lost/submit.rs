@@ -112,8 +112,10 @@ impl Request<'_> {
 
     /// Whether the source's snapshot may share the wrong rows that a drill of this cluster, or of a lost one, has found.
     fn is_suspect(&self, state: &State, db: DbId, source: &Source) -> bool {
+        let (points, sources) = (&self.listing.points, state.extensions().sources_with_wrong_rows());
+        let recovered = sources.filter_map(|(cluster, database)| points.database(cluster, database));
         let mut marked =
-            self.listing.points.databases().filter(|one| one.has_wrong_rows()).flat_map(|one| one.points());
+            points.databases().filter(|one| one.has_wrong_rows()).chain(recovered).flat_map(|one| one.points());
         source.at_ms > 0
             && (state.may_have_wrong_rows(db, source.snapshot.label(), source.snapshot.timestamp())
                 || marked.any(|point| point.snapshot == source.snapshot))

@@ -8,10 +8,11 @@ use coffer_repo::{Repository, SnapshotInfo};
 use coffer_stdx::Result;
 use futures::FutureExt;
 
-/// Warns about what this cluster's drills have found.
+/// Warns about what this cluster's drills, or its recovery, have found.
 pub(crate) fn warn_if_known(state: &State, info: &SnapshotInfo, warnings: &mut Vec<String>) {
     if state.cluster_id == info.cluster_id
         && state.may_have_wrong_rows(DbId(info.database_id), &info.label, &info.timestamp)
+        || state.extensions().sources_with_wrong_rows().any(|one| one == (&info.cluster_id, info.database_id))
     {
         warn(warnings);
     }

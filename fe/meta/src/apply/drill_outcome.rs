@@ -31,7 +31,7 @@ impl BackupOrder {
     fn is_same_or_newer(&self, record: &DrillRecord, drill: &Drill) -> bool {
         match self.failed_backup(record) {
             _ if self.0.is_empty() => drill.timestamp >= record.failed_timestamp,
-            _ if drill.timestamp == record.failed_timestamp => true,
+            _ if drill.backup_job.is_none() && drill.timestamp == record.failed_timestamp => true,
             Some(failed) => drill.backup_job >= Some(failed),
             None => drill.backup_job.is_some() || record.failed_timestamp.is_empty(),
         }
@@ -250,6 +250,16 @@ mod tests {
             failures.iter().for_each(|at| fail(&mut record, JobId(10), &drills[*at], &order, "lost", 1));
             assert_eq!(drills.each_ref().map(|drill| is_new_enough(&record, drill, &order)), clearing, "{failures:?}");
         }
+    }
+
+    #[test]
+    fn an_older_backup_of_the_same_second_clears_no_failure() {
+        let order = BackupOrder(vec![("2026".into(), JobId(8)), ("2026".into(), JobId(9))]);
+        let drills =
+            [8, 9].map(|job| Drill { timestamp: "2026".into(), backup_job: Some(JobId(job)), ..Drill::default() });
+        let mut record = DrillRecord::default();
+        fail(&mut record, JobId(10), &drills[1], &order, "lost", 1);
+        assert_eq!(drills.map(|drill| is_new_enough(&record, &drill, &order)), [false, true]);
     }
 
     #[test]

@@ -57,13 +57,19 @@ pub struct Extensions {
     pub wrong_snapshots: Vec<WrongSnapshot>,
     /// Those of `recovered` in whose backups the lost cluster had found wrong rows. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub recovered_with_wrong_rows: BTreeSet<DbId>,
+    pub(crate) recovered_with_wrong_rows: BTreeSet<DbId>,
 }
 
 impl Extensions {
     /// Whether the schedule has moved to its second repository, where `copy_keep_` rules still expire the earlier copies.
     pub fn has_former_copies(&self, schedule: &str) -> bool {
         self.moved.get(&schedule.to_owned()).is_some_and(|moved| moved.copies.is_some())
+    }
+
+    /// The cluster and database ids of the lost databases whose recovery warned of wrong rows.
+    pub fn sources_with_wrong_rows(&self) -> impl Iterator<Item = (&String, u64)> {
+        let sources = self.recovered_with_wrong_rows.iter().filter_map(|db| self.recovered.get(db));
+        sources.map(|from| (&from.cluster_id, from.database_id))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -134,9 +134,7 @@ impl<'a> Evidence<'a> {
             false => Vec::new(),
         };
         let mut databases = BTreeSet::from_iter(marked.iter().map(|one| (&one.cluster_id, one.database_id)));
-        let extensions = state.extensions();
-        let recovered = extensions.recovered_with_wrong_rows.iter().filter_map(|db| extensions.recovered.get(db));
-        databases.extend(recovered.map(|from| (&from.cluster_id, from.database_id)));
+        databases.extend(state.extensions().sources_with_wrong_rows());
         let summaries = self.listed.iter().flat_map(|one| &one.summary);
         let related = summaries.filter(|one| databases.contains(&(&one.cluster_id, one.database_id)));
         let related = BTreeSet::from_iter(related.map(|one| &one.id));
