@@ -31,9 +31,16 @@ impl Model {
     ) -> Reach {
         let schedule = &self.schedules[name];
         let policy = schedule.policy();
-        let is_own = |label: &str| label.starts_with(&format!("{name}_")) && self.database_of(label) == Some(database);
-        let ranges: Vec<&Range> =
-            ranges.iter().filter(|range| self.database_of(&range.label) == Some(database)).collect();
+        // After a step of the clock, a name that two databases have had leaves a label's owner open. The stored id decides.
+        let known = Vec::from_iter(self.snapshots.iter().filter(|one| self.database_of(&one.label) == Some(database)));
+        let is_its = |label: &str| match self.database_of(label) {
+            Some(owner) => owner == database,
+            None => {
+                self.original(label).is_some_and(|open| known.iter().any(|one| one.info.source == open.info.source))
+            }
+        };
+        let is_own = |label: &str| label.starts_with(&format!("{name}_")) && is_its(label);
+        let ranges: Vec<&Range> = ranges.iter().filter(|range| is_its(&range.label)).collect();
         let runs: Vec<_> = self
             .snapshots
             .iter()

@@ -92,6 +92,7 @@ impl<'a> Series<'a> {
         let (model, newest) = (self.model, self.newest());
         let doubts = [
             (model.clock_error_ms > MAX_SKEW_MS, "a clock was wrong"),
+            (model.clock_error_ms > 0 && self.has_dates_out_of_order(), "a clock went back between two runs"),
             (
                 model.storms.skipped_since(newest.info.taken_ms - DAY_MS - MAX_SKEW_MS) > LONG_JUMP_MS,
                 "a long jump of the clock is in doubt",
@@ -101,6 +102,11 @@ impl<'a> Series<'a> {
             (newest.info.is_partial, "the newest snapshot lacks tablets"),
         ];
         doubts.into_iter().find_map(|(applies, why)| applies.then_some(why))
+    }
+
+    /// Retention then keeps what its rules select under either clock.
+    fn has_dates_out_of_order(&self) -> bool {
+        !self.owned.iter().filter_map(|one| self.model.original(&one.label)).is_sorted_by_key(|one| one.written_ms)
     }
 
     /// Whether the model knows why the last run or pass may have failed. Damage in older packs is no reason.
