@@ -97,7 +97,8 @@ def harness(module: str) -> ModuleType:
 def mariadb(root: Path, port: int) -> Iterator[None]:
     data, log = root / "mariadb", root / "mariadb.log"
     data.mkdir()
-    command = [os.environ["COFFER_TEST_MARIADBD"], *MARIADB_OPTIONS, f"--datadir={data}", f"--port={port}"]
+    own = [f"--datadir={data}", f"--tmpdir={data}", f"--port={port}"]
+    command = [os.environ["COFFER_TEST_MARIADBD"], *MARIADB_OPTIONS, *own]
     with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
         try:
             harness("client").wait_for(f"MariaDB to start; see {log}", lambda: "ready for connections" in log.read_text())

@@ -104,7 +104,8 @@ impl Stage<'_> {
         command.args(["--no-defaults", "--skip-grant-tables", "--bind-address=127.0.0.1", "--socket=socket"]);
         command.args(["--user=root", "--innodb-buffer-pool-size=2G", "--innodb-flush-log-at-trx-commit=0"]);
         command.arg(format!("--port={}", self.args.port_base + MARIADB_PORT));
-        command.args(["datadir", "secure-file-priv"].map(|option| format!("--{option}={}", scratch.display())));
+        command
+            .args(["datadir", "secure-file-priv", "tmpdir"].map(|option| format!("--{option}={}", scratch.display())));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(scratch.join("log"))?);
         command.kill_on_drop(true).spawn().context(|| "start mariadbd")
     }

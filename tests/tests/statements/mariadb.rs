@@ -23,8 +23,10 @@ impl MariaDb {
             .args(["--no-defaults", "--skip-grant-tables", "--skip-innodb", "--default-storage-engine=MyISAM"])
             .args(["--user=root", "--bind-address=127.0.0.1", "--socket=socket", "--default-time-zone=+00:00"])
             .arg(address.replace("127.0.0.1:", "--port="))
-            .arg(format!("--datadir={}", dir.path().display()))
-            .arg(format!("--secure-file-priv={}", dir.path().display()))
+            // A starting server deletes the temporary tables in its tmpdir, including those of other servers.
+            .args(
+                ["datadir", "secure-file-priv", "tmpdir"].map(|option| format!("--{option}={}", dir.path().display())),
+            )
             .stdout(Stdio::null())
             .stderr(std::fs::File::create(&log)?)
             .kill_on_drop(true)
