@@ -112,7 +112,16 @@ pub(super) async fn hold(repository: &Repository, args: &HoldArgs) -> Result<Out
 pub(super) async fn drop(repository: &Repository, args: &ShowArgs) -> Result<Outcome> {
     let copies = backups::copies(repository, snapshot::choice(args)).await?;
     let (ids, mut warnings) = match copies.is_empty() {
-        true => (vec![plain_target(repository, args).await?], Vec::new()),
+        true => {
+            let id = plain_target(repository, args).await?;
+            let warning = repository.wrong_rows_of(&id).await?.map(|_| {
+                format!(
+                    "a drill found wrong rows in snapshot {id}, and the repository no longer records that. A cluster that has not \
+                     seen the finding may expire the database's other snapshots, so hold those with the right rows"
+                )
+            });
+            (vec![id], Vec::from_iter(warning))
+        }
         false => native_targets(repository, copies, &args.snapshot).await?,
     };
     let _bar = progress::spinner("dropping").with_finish(ProgressFinish::AndClear);

@@ -67,6 +67,8 @@ pub(crate) const MAX_RUNNING_DRILLS: usize = 2;
 pub(crate) const MAX_WRONG_SNAPSHOTS: usize = 100;
 /// Maximum dropped databases whose finding of wrong rows is kept.
 pub(crate) const MAX_DROPPED_WITH_WRONG_ROWS: usize = 1_000;
+/// Maximum databases of other clusters whose finding of wrong rows is kept.
+pub(crate) const MAX_SOURCES_WITH_WRONG_ROWS: usize = 10_000;
 /// Maximum running COPY jobs that statements started, and again that schedules started.
 pub(crate) const MAX_RUNNING_COPIES: usize = 16;
 /// Ended COPY jobs that are kept, of statements and of schedules each.

@@ -4,7 +4,10 @@ use crate::drills::{DRILL, drill, forge_default};
 use crate::incremental_support::{Database, Site, TIMEOUT};
 use anyhow::{Result, ensure};
 use coffer_tests::mysql::Sql;
+use coffer_tests::node::program;
 use coffer_tests::{Cluster, Outcome, eventually};
+
+const KEEP_ONE: &str = "CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
 
 /// A database whose snapshot `s` has a wrong value in the table `wrong`.
 async fn forged(site: &Site) -> Result<Database<'_>> {
@@ -51,6 +54,15 @@ async fn drill_new_backup(db: &Database<'_>) -> Outcome {
     db.run("BACKUP SNAPSHOT d.whole TO d PROPERTIES ('type' = 'full', 'wait' = 'true')").await?;
     assert_eq!(drill(db, &DRILL.replace(" s ", " whole ")).await?.get("Status"), "[OK]");
     db.wait_for_leases(0).await
+}
+
+async fn run_until_idle(cluster: &Cluster, statement: &str) -> Outcome {
+    cluster.sql().run(statement).await?;
+    eventually("the schedules are idle", TIMEOUT, || async {
+        ensure!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?.iter().all(|row| row.get("Activity") == "IDLE"));
+        Ok(())
+    })
+    .await
 }
 
 async fn restore_warns(sql: &mut Sql, label: &str) -> Result<bool> {
@@ -142,7 +154,7 @@ async fn wrong_rows_in_a_copy_stop_retention_and_outlive_its_repository() -> Out
     db.sql().job_finished("SHOW COPY").await?;
     assert!(drill(&db, &DRILL.replace("ON d", "ON far")).await?.get("Status").starts_with("[CORRUPT"));
     assert!(format!("{:?}", db.protection().await?).contains("repository far may have wrong rows"));
-    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+    db.run(KEEP_ONE).await?;
     db.run_schedule().await?;
     db.wait_for_schedule(|row| row.get("LastError").contains("were kept, because a drill found wrong rows")).await?;
     db.run("DROP REPOSITORY far").await?;
@@ -238,15 +250,15 @@ async fn a_finding_counts_before_the_drill_has_marked_the_snapshot() -> Outcome 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_keeps_the_older_snapshots_after_the_database_is_restored_here_or_elsewhere() -> Outcome {
-    let create = "CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
+    let (drop, adopt) = ("DROP SNAPSHOT s ON d", "ALTER BACKUP SCHEDULE d ADOPT SNAPSHOTS LIKE '%'");
     for (is_cluster_lost, restore, next) in [
-        (false, "RESTORE SNAPSHOT d.s FROM d", &["DROP SNAPSHOT s ON d"][..]),
-        (true, "RESTORE ALL DATABASES FROM d", &["DROP SNAPSHOT s ON d", "RESUME BACKUP SCHEDULE d"]),
-        (true, "RESTORE SNAPSHOT d.s FROM d", &[create, "ALTER BACKUP SCHEDULE d ADOPT SNAPSHOTS LIKE '%'"]),
+        (false, "RESTORE SNAPSHOT d.s FROM d", &[drop][..]),
+        (true, "RESTORE ALL DATABASES FROM d", &[drop, "RESUME BACKUP SCHEDULE d"]),
+        (true, "RESTORE SNAPSHOT d.s FROM d", &[drop, KEEP_ONE, adopt]),
     ] {
         let site = Site::small().await?;
         let (db, other) = (forged(&site).await?, site.peer().await?);
-        db.run(create).await?;
+        db.run(KEEP_ONE).await?;
         let right = db.run_schedule().await?;
         db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
         assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
@@ -257,12 +269,7 @@ async fn retention_keeps_the_older_snapshots_after_the_database_is_restored_here
         sql.job_finished("SHOW RESTORE FROM d").await?;
         db.wait_for_leases(0).await?;
         for statement in next.iter().chain(&["RUN BACKUP SCHEDULE d"; 2]) {
-            sql.run(statement).await?;
-            eventually("the schedule is idle", TIMEOUT, || async {
-                ensure!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?[0].get("Activity") == "IDLE");
-                Ok(())
-            })
-            .await?;
+            run_until_idle(cluster, statement).await?;
         }
         let rows = sql.table("EXPLAIN BACKUP SCHEDULE d").await?;
         assert!(rows.iter().any(|row| row.contains(&right) && row.concat().contains("found wrong rows")), "{rows:?}");
@@ -270,6 +277,81 @@ async fn retention_keeps_the_older_snapshots_after_the_database_is_restored_here
         assert!(restore_warns(&mut sql, "older").await?);
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adopted_snapshots_stay_after_a_tool_has_dropped_the_marked_one() -> Outcome {
+    let site = Site::small().await?;
+    let (db, other) = (forged(&site).await?, site.peer().await?);
+    db.run(KEEP_ONE).await?;
+    let right = db.run_schedule().await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    let mut sql = other.cluster.sql();
+    sql.run(&db.create_repository).await?;
+    sql.run("RESTORE SNAPSHOT d.s FROM d").await?;
+    sql.job_finished("SHOW RESTORE FROM d").await?;
+    db.wait_for_leases(0).await?;
+    sql.run(KEEP_ONE).await?;
+    run_until_idle(&other.cluster, "ALTER BACKUP SCHEDULE d ADOPT SNAPSHOTS LIKE '%'").await?;
+    let mut tool = tokio::process::Command::new(program("cofferctl")?);
+    tool.args(["repository", "drop", "--snapshot", "s", "--location", &site.cluster.location("d")]);
+    let output = tool.output().await?;
+    assert!(output.status.success(), "{output:?}");
+    for _ in 0..2 {
+        run_until_idle(&other.cluster, "RUN BACKUP SCHEDULE d").await?;
+    }
+    assert!(db.labels_in("d").await?.contains(&right));
+    assert!(String::from_utf8([output.stdout, output.stderr].concat())?.contains("found wrong rows"));
+    Ok(())
+}
+
+async fn import_from_before_the_finding(has_cleared_finding: bool, drops_marked: bool) -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    if has_cleared_finding {
+        assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+        drill_new_backup(&db).await?;
+        db.run("DROP SNAPSHOT s ON d").await?;
+        db.run("DROP SNAPSHOT whole ON d").await?;
+        db.run("BACKUP SNAPSHOT d.s TO d PROPERTIES ('wait' = 'true')").await?;
+        forge_default(&db)?;
+    }
+    db.run(KEEP_ONE).await?;
+    let right = db.run_schedule().await?;
+    site.cluster.metadata_tool("export", "before").await?;
+    site.cluster.until_alive().await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.wait_for_leases(0).await?;
+    site.cluster.metadata_tool("import", "before").await?;
+    site.cluster.until_alive().await?;
+    if drops_marked {
+        db.run("DROP SNAPSHOT s ON d").await?;
+    }
+    db.run("RESUME BACKUP SCHEDULE d").await?;
+    db.run_schedule().await?;
+    assert!(db.labels_in("d").await?.contains(&right));
+    assert_eq!(db.protection().await?.get("DrillStatus"), "FAILED");
+
+    drill_new_backup(&db).await?;
+    db.run_schedule().await?;
+    assert!(!db.labels_in("d").await?.contains(&right));
+    assert_eq!(db.protection().await?.get("DrillStatus"), "OK");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_finds_wrong_rows_that_imported_metadata_lacks() -> Outcome {
+    import_from_before_the_finding(false, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleared_finding_does_not_hide_a_later_one_that_imported_metadata_lacks() -> Outcome {
+    import_from_before_the_finding(true, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_the_marked_snapshot_keeps_a_finding_that_imported_metadata_lacks() -> Outcome {
+    import_from_before_the_finding(false, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,9 +3,9 @@
 //! A drop is refused while a job uses the snapshot, including through another name for the same location. Repeating the
 //! statement removes whatever a crash left; see `coffer_repo`.
 
-use super::check_writable;
 use super::overlap::is_same;
 use super::prune_advice::Advice;
+use super::{check_writable, wrong_rows};
 use crate::context::Context;
 use crate::log;
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -44,6 +44,7 @@ async fn remove(context: &Context, statement: DropSnapshot, leaves_objects: bool
     check_writable(&repository)?;
     let (open, mut chosen) = choose(context, &repository, label, statement.timestamp.as_deref()).await?;
     chosen.leaves_objects = leaves_objects;
+    let findings = keep_findings(context, repository.id, &open, &chosen.targets).boxed().await?;
     let by = Statement {
         context,
         repository: &repository,
@@ -58,7 +59,8 @@ async fn remove(context: &Context, statement: DropSnapshot, leaves_objects: bool
             "snapshot '{label}' is not completely removed, because the storage was silent for {limit} s; run the statement again"
         ))
     };
-    let dropped = coffer_stdx::progress::timeout(REMOVE_TIMEOUT, removing).await.ok_or_else(late)??;
+    let mut dropped = coffer_stdx::progress::timeout(REMOVE_TIMEOUT, removing).await.ok_or_else(late)??;
+    dropped.extend(findings);
     if !by.may_be_base.into_inner() {
         return Ok(dropped);
     }
@@ -67,6 +69,29 @@ async fn remove(context: &Context, statement: DropSnapshot, leaves_objects: bool
     let mut warnings = Box::pin(super::audit::audit(context, repository.id)).await.unwrap_or_else(unchecked);
     warnings.extend(dropped);
     Ok(warnings)
+}
+
+/// A snapshot's mark of wrong rows goes with it, and may be the only record of the finding. Returns the warnings.
+async fn keep_findings(
+    context: &Context,
+    repository: RepositoryId,
+    open: &coffer_repo::Repository,
+    targets: &[SnapshotId],
+) -> Result<Vec<String>> {
+    let mut marked = wrong_rows::unknown_marks(&context.meta.view(State::clone), open).await?;
+    marked.retain(|one| targets.contains(&one.id));
+    let effect = match wrong_rows::remember(context, repository, &marked).await? {
+        true => "This cluster has now recorded that, and its retention keeps them; see EXPLAIN BACKUP SCHEDULE",
+        false => "This cluster cannot record that until all frontends are upgraded, so hold those that you need",
+    };
+    let warning = |one: &SnapshotSummary| {
+        let (id, database) = (&one.id, &one.database);
+        format!(
+            "A drill found wrong rows in snapshot {id}, so other snapshots of database '{database}' may be the last with the \
+             right ones. {effect}"
+        )
+    };
+    Ok(marked.iter().map(warning).collect())
 }
 
 /// Drops snapshots and leaves their objects to [`prune`]. The outcome of one is `Conflict` if it is held or in use, and that

@@ -7,7 +7,7 @@ use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, timing};
 use crate::backup::submit::objects;
 use crate::context::Context;
-use crate::repository::{check_apart, check_copy_target, exposure};
+use crate::repository::{check_apart, check_copy_target, exposure, wrong_rows};
 use crate::submit::simulate;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
@@ -20,6 +20,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_fe_sql::ast::{CreateSchedule, Objects, Properties, ScheduleTiming};
 use coffer_stdx::time::now_ms;
+use std::collections::BTreeSet;
 
 /// Changes a schedule's timing and properties. Returns the warnings.
 pub async fn alter(
@@ -128,9 +129,13 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
 pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<Vec<String>> {
     let state = context.meta.view(State::clone);
     let schedule = state.find_schedule(name).ok_or_else(|| unknown(name))?;
-    let listed = Evidence::list(context, Destination::first(&state, schedule)).await?.listed;
+    let evidence = Evidence::list(context, Destination::first(&state, schedule)).await?;
     // Read the state again, because runs may have finished during the listing.
-    let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &listed, like);
+    let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &evidence.listed, like);
+    let labels = BTreeSet::from_iter(snapshots.iter().map(|(label, _)| label.as_str()));
+    let adopted = evidence.listed.iter().flat_map(|one| &one.summary).filter(|one| labels.contains(one.id.label()));
+    let marked = evidence.unknown_marks(&Vec::from_iter(adopted)).await?;
+    wrong_rows::remember(context, schedule.spec.repository, &marked).await?;
     for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {
         let change = ScheduleChange::Ledger(LedgerChange::Adopt(batch.to_vec()));
         preparatory(context.meta.propose(Command::Schedule { id: schedule.id.clone(), change, now_ms: now_ms() }))

@@ -26,15 +26,14 @@ pub(super) fn database_recovered(state: &mut State, job: JobId, db: DbId, proven
     if let Some(database) = state.databases.get_mut(&db) {
         database.properties.insert(PAUSE_PARTITION_DROPS.to_owned(), true.to_string());
     }
-    state.resilience.recovered.retain(|db, _| state.databases.contains_key(db));
-    state.resilience.recovered.insert(db, provenance);
-    let suspect = &mut state.resilience.recovered_with_wrong_rows;
-    suspect.retain(|db| state.databases.contains_key(db));
     if state.rules >= CLAIMS
+        && provenance.cluster_id != state.cluster_id
         && state.restores.get(&job).is_some_and(|job| job.warnings.iter().any(|one| one == WRONG_ROWS))
     {
-        suspect.insert(db);
+        state.resilience.add_source_with_wrong_rows(&provenance.cluster_id, provenance.database_id);
     }
+    state.resilience.recovered.retain(|db, _| state.databases.contains_key(db));
+    state.resilience.recovered.insert(db, provenance);
 }
 
 pub(super) fn schedule_resumed(state: &mut State, id: &String) {

@@ -74,6 +74,14 @@ pub(super) fn record_wrong_rows(state: &mut State, job: JobId, drill: &Drill, no
     fail(record, job.id, drill, &order, &found.problem, now_ms);
 }
 
+/// Records a finding that only the repository has kept. Its time is unknown, so only a future backup can clear it.
+pub(super) fn recover_finding(state: &mut State, db: DbId, repository: RepositoryId, label: &str, now_ms: u64) {
+    let record = state.resilience.drilled.get_or_default(db).entry(repository).or_default();
+    let problem = format!("the repository records that a drill found wrong rows in snapshot '{label}'");
+    (record.error, record.had_wrong_rows) = (Some(Failure::new(&problem, now_ms)), true);
+    record.clears_from = Some(JobId(state.next_id));
+}
+
 /// A finding of wrong rows outlives its database, which may still be recovered or restored.
 fn forget_dropped_databases(state: &mut State) {
     let drilled = &mut state.resilience.drilled;

@@ -9,9 +9,10 @@ use crate::catalog::lost_tablets::LostTablets;
 use crate::catalog::map::Map;
 use crate::catalog::migration::Migrations;
 use crate::catalog::schedule::Moved;
+use crate::limits::MAX_SOURCES_WITH_WRONG_ROWS;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -55,9 +56,9 @@ pub struct Extensions {
     /// time. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_snapshots: Vec<WrongSnapshot>,
-    /// Those of `recovered` in whose backups the lost cluster had found wrong rows. Empty before feature version 17.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) recovered_with_wrong_rows: BTreeSet<DbId>,
+    /// See [`Extensions::sources_with_wrong_rows`]. Oldest first, and empty before feature version 17.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sources_with_wrong_rows: Vec<(String, u64)>,
 }
 
 impl Extensions {
@@ -66,10 +67,17 @@ impl Extensions {
         self.moved.get(&schedule.to_owned()).is_some_and(|moved| moved.copies.is_some())
     }
 
-    /// The cluster and database ids of the lost databases whose recovery warned of wrong rows.
+    /// The cluster and database ids of other clusters' databases in whose backups a drill has found wrong rows. This
+    /// cluster has no live rows to compare them with, so it never clears such a finding.
     pub fn sources_with_wrong_rows(&self) -> impl Iterator<Item = (&String, u64)> {
-        let sources = self.recovered_with_wrong_rows.iter().filter_map(|db| self.recovered.get(db));
-        sources.map(|from| (&from.cluster_id, from.database_id))
+        self.sources_with_wrong_rows.iter().map(|(cluster, database)| (cluster, *database))
+    }
+
+    pub(crate) fn add_source_with_wrong_rows(&mut self, cluster_id: &str, database_id: u64) {
+        let (sources, new) = (&mut self.sources_with_wrong_rows, (cluster_id.to_owned(), database_id));
+        sources.retain(|one| *one != new);
+        sources.push(new);
+        sources.drain(..sources.len().saturating_sub(MAX_SOURCES_WITH_WRONG_ROWS));
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -13,4 +13,7 @@ pub enum EvidenceChange {
     Intact { repository: RepositoryId, withdrawn: Vec<UnrecordedDamage> },
     /// A verification has read table data of these databases, and found their backups intact.
     ReadBack(Vec<DbId>),
+    /// The repository marks this snapshot as having wrong rows. The drill ran in another cluster, or after the export
+    /// that this cluster has imported.
+    WrongRows { repository: RepositoryId, cluster_id: String, db: DbId, label: String, timestamp: String },
 }

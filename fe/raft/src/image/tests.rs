@@ -565,3 +565,4 @@ mod rules_14;
 mod rules_15;
 mod rules_16;
 mod rules_17;
+mod wrong_rows;

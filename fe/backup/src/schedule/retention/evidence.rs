@@ -12,15 +12,17 @@ use crate::dating::Dating;
 use crate::repository::points::READ_TIMEOUT;
 use crate::repository::prune_advice::promise_ms;
 use crate::repository::removal;
+use crate::repository::wrong_rows::{self, source_of};
 use crate::schedule::destination::Destination;
 use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
+use coffer_proto::ids::DbId;
 use coffer_repo::points::{AgedSegment, Archives};
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
-use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, Tally};
+use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, SnapshotSummary, Tally};
 use coffer_stdx::error::Context as _;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
@@ -52,6 +54,8 @@ pub(crate) struct Evidence<'a> {
     replaced: Mutex<BTreeSet<SnapshotId>>,
     /// The first object that could not be read, and for which the plans keep an older snapshot.
     pub(super) refusal: OnceLock<Error>,
+    /// The snapshots with wrong rows for which the plans keep others, and whose finding the metadata lacks.
+    pub(super) marks: OnceLock<Vec<SnapshotSummary>>,
 }
 
 /// The positions in one archive that a pass has found intact.
@@ -83,6 +87,7 @@ impl<'a> Evidence<'a> {
             checks: OnceCell::new(),
             replaced: Mutex::default(),
             refusal: OnceLock::new(),
+            marks: OnceLock::new(),
         })
     }
 
@@ -124,26 +129,32 @@ impl<'a> Evidence<'a> {
     }
 
     /// A series goes by name, so it continues after its database was dropped and restored, or the cluster was recovered.
-    /// A finding of wrong rows goes by id, and for adopted snapshots only the repository has it.
+    /// A finding of wrong rows goes by id, and the metadata may lack one that the repository has.
     async fn keep_for_wrong_rows(&self, plans: &mut [Plan]) -> Result<()> {
         let state = self.destination.state;
-        let has_damage = self.listed.iter().any(|one| one.health.metadata_damage.is_some());
-        let needs_marks = plans.iter().flat_map(Plan::expiring).any(|one| has_damage || one.own_database.is_none());
-        let marked = match needs_marks {
-            true => within_more(REPOSITORY, READ_TIMEOUT, self.open.snapshots_with_wrong_rows()).await?,
-            false => Vec::new(),
-        };
-        let mut databases = BTreeSet::from_iter(marked.iter().map(|one| (&one.cluster_id, one.database_id)));
-        databases.extend(state.extensions().sources_with_wrong_rows());
+        let expiring = BTreeSet::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| &one.id));
         let summaries = self.listed.iter().flat_map(|one| &one.summary);
-        let related = summaries.filter(|one| databases.contains(&(&one.cluster_id, one.database_id)));
-        let related = BTreeSet::from_iter(related.map(|one| &one.id));
-        let stays = |one: &Candidate| match one.own_database.filter(|db| state.ever_found_wrong_rows(*db)) {
-            Some(db) => state.found_wrong_rows(db),
-            None => related.contains(&one.id),
+        let expiring = Vec::from_iter(summaries.filter(|one| expiring.contains(&one.id)));
+        if expiring.is_empty() {
+            return Ok(());
+        }
+        let unknown = self.unknown_marks(&expiring).await?;
+        let unknown = self.marks.get_or_init(|| unknown).iter().map(source_of);
+        let sources = BTreeSet::from_iter(unknown.chain(state.extensions().sources_with_wrong_rows()));
+        let stays = |one: &&SnapshotSummary| {
+            sources.contains(&source_of(one))
+                || one.cluster_id == state.cluster_id && state.found_wrong_rows(DbId(one.database_id))
         };
-        plans.iter_mut().for_each(|plan| plan.keep_if(&Reason::MayHaveLastRightRows, stays));
+        let staying = BTreeSet::from_iter(expiring.into_iter().filter(stays).map(|one| &one.id));
+        plans.iter_mut().for_each(|plan| plan.keep_if(&Reason::MayHaveLastRightRows, |one| staying.contains(&one.id)));
         Ok(())
+    }
+
+    /// Those of [`wrong_rows::unknown_marks`] that belong to the databases of these snapshots.
+    pub(crate) async fn unknown_marks(&self, snapshots: &[&SnapshotSummary]) -> Result<Vec<SnapshotSummary>> {
+        let sources = BTreeSet::from_iter(snapshots.iter().copied().map(source_of));
+        let marked = wrong_rows::unknown_marks(self.destination.state, &self.open).await?;
+        Ok(marked.into_iter().filter(|one| sources.contains(&source_of(one))).collect())
     }
 
     /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires.

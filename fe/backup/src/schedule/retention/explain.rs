@@ -111,7 +111,7 @@ fn describe(reason: &Reason, role: Role) -> String {
         Reason::Rule(period) => return format!("{}{}", role.rule_prefix(), period.shared().rule_suffix()),
         Reason::NoRules => return format!("the schedule has no {} rule", role.rule_prefix()),
         Reason::MayHaveLastRightRows => {
-            "a drill found wrong rows before its database was dropped or recovered, so it may be the last with the right ones; use DROP SNAPSHOT once you have checked the rows"
+            "a drill found wrong rows in a backup of its database, so it may be the last with the right ones; use DROP SNAPSHOT once you have checked the rows"
         }
         Reason::Suspended(problem) => return problem.to_string(),
         Reason::Unreadable => "its info file is unreadable",

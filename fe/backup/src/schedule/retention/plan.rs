@@ -61,7 +61,7 @@ pub(crate) enum Reason {
     StartsArchive,
     /// Nothing of this database expires until the problem is solved; see [`Plan::suspend`].
     Suspended(Error),
-    /// A drill found wrong rows in the backups of its database, and this cluster cannot clear that finding.
+    /// A drill found wrong rows in the backups of its database, and no drill of this cluster has cleared that finding.
     MayHaveLastRightRows,
     /// It is a copy of a snapshot that is on hold. The next COPY job brings that hold.
     OriginalHeld,
