@@ -5,10 +5,10 @@ use super::report::Finding;
 use crate::format::health::WrongRows;
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
-use crate::format::summary::SnapshotSummary;
 use crate::read::health::{Health, Wanted};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present, unless_transient};
+use crate::view::list::Listed;
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::BTreeSet;
@@ -59,17 +59,19 @@ impl Repository {
     /// Whether any snapshot of the same database as `info` is marked.
     pub async fn has_wrong_rows_in_database(&self, info: &SnapshotInfo) -> Result<bool> {
         let marked = self.snapshots_with_wrong_rows().await?;
-        Ok(marked.iter().any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
+        let mut readable = marked.iter().flat_map(|one| &one.summary);
+        Ok(readable.any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
     }
 
-    /// All marked snapshots.
-    pub async fn snapshots_with_wrong_rows(&self) -> Result<Vec<SnapshotSummary>> {
+    /// All marked snapshots, including those whose info is unreadable.
+    pub async fn snapshots_with_wrong_rows(&self) -> Result<Vec<Listed>> {
         let labels = self.recorded_health(Wanted::Only(&BTreeSet::new())).await?.wrong_labels;
         if labels.is_empty() {
             return Ok(Vec::new());
         }
         let listed = self.summaries(labels.into_iter().collect()).await?;
-        Ok(listed.into_iter().filter(|one| one.health.wrong_rows().is_some()).filter_map(|one| one.summary).collect())
+        let exists = |one: &Listed| one.summary.is_some() || one.damage.is_some();
+        Ok(listed.into_iter().filter(|one| exists(one) && one.health.wrong_rows().is_some()).collect())
     }
 
     /// The text of the snapshot's mark.

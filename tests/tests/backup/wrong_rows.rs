@@ -305,6 +305,55 @@ async fn adopted_snapshots_stay_after_a_tool_has_dropped_the_marked_one() -> Out
     Ok(())
 }
 
+/// Runs a drill that finds wrong rows, and then imports the metadata from before it.
+async fn lose_finding(site: &Site, db: &Database<'_>, statement: &str) -> Outcome {
+    site.cluster.metadata_tool("export", "before").await?;
+    site.cluster.until_alive().await?;
+    assert!(drill(db, statement).await?.get("Status").starts_with("[CORRUPT"));
+    db.wait_for_leases(0).await?;
+    site.cluster.metadata_tool("import", "before").await?;
+    site.cluster.until_alive().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_an_import_retention_obeys_a_mark_in_another_repository() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    db.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
+    db.run("COPY SNAPSHOT s FROM d TO far").await?;
+    db.sql().job_finished("SHOW COPY").await?;
+    db.wait_for_leases(0).await?;
+    db.run("DROP SNAPSHOT s ON d").await?;
+    db.run(KEEP_ONE).await?;
+    let right = db.run_schedule().await?;
+    lose_finding(&site, &db, &DRILL.replace("ON d", "ON far")).await?;
+    db.run("RESUME BACKUP SCHEDULE d").await?;
+    db.run_schedule().await?;
+    assert!(db.labels_in("d").await?.contains(&right));
+    assert!(format!("{:?}", db.protection().await?).contains("repository far may have wrong rows"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_an_import_retention_obeys_a_mark_whose_info_is_unreadable() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    db.run(KEEP_ONE).await?;
+    let right = db.run_schedule().await?;
+    lose_finding(&site, &db, DRILL).await?;
+    for path in db.files("__ss_s").iter().filter(|path| path.to_string_lossy().contains("__info_")) {
+        std::fs::write(path, "damaged")?;
+    }
+    db.run("RESUME BACKUP SCHEDULE d").await?;
+    db.run_schedule().await?;
+    assert!(db.labels_in("d").await?.contains(&right));
+    db.wait_for_schedule(|row| row.get("LastError").contains("found wrong rows")).await?;
+    let mut sql = db.sql();
+    sql.run("DROP SNAPSHOT s ON d").await?;
+    assert!(format!("{:?}", sql.table("SHOW WARNINGS").await?).contains("could not record that"));
+    Ok(())
+}
+
 async fn import_from_before_the_finding(has_cleared_finding: bool, drops_marked: bool) -> Outcome {
     let site = Site::small().await?;
     let db = forged(&site).await?;
@@ -318,12 +367,7 @@ async fn import_from_before_the_finding(has_cleared_finding: bool, drops_marked:
     }
     db.run(KEEP_ONE).await?;
     let right = db.run_schedule().await?;
-    site.cluster.metadata_tool("export", "before").await?;
-    site.cluster.until_alive().await?;
-    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-    db.wait_for_leases(0).await?;
-    site.cluster.metadata_tool("import", "before").await?;
-    site.cluster.until_alive().await?;
+    lose_finding(&site, &db, DRILL).await?;
     if drops_marked {
         db.run("DROP SNAPSHOT s ON d").await?;
     }

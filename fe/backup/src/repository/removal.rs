@@ -3,9 +3,10 @@
 //! A drop is refused while a job uses the snapshot, including through another name for the same location. Repeating the
 //! statement removes whatever a crash left; see `coffer_repo`.
 
+use super::check_writable;
 use super::overlap::is_same;
 use super::prune_advice::Advice;
-use super::{check_writable, wrong_rows};
+use super::wrong_rows::Marks;
 use crate::context::Context;
 use crate::log;
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -78,20 +79,22 @@ async fn keep_findings(
     open: &coffer_repo::Repository,
     targets: &[SnapshotId],
 ) -> Result<Vec<String>> {
-    let mut marked = wrong_rows::unknown_marks(&context.meta.view(State::clone), open).await?;
-    marked.retain(|one| targets.contains(&one.id));
-    let effect = match wrong_rows::remember(context, repository, &marked).await? {
-        true => "This cluster has now recorded that, and its retention keeps them; see EXPLAIN BACKUP SCHEDULE",
-        false => "This cluster cannot record that until all frontends are upgraded, so hold those that you need",
-    };
-    let warning = |one: &SnapshotSummary| {
-        let (id, database) = (&one.id, &one.database);
+    let mut marks = Marks::read(&context.meta.view(State::clone), repository, open).await?;
+    marks.snapshots.retain(|one| targets.contains(&one.id));
+    let is_recorded = marks.remember(context).await?;
+    let readable = marks.snapshots.iter().map(|one| (&one.id, is_recorded));
+    let unreadable = marks.unreadable.iter().filter(|id| targets.contains(id)).map(|id| (id, false));
+    let warning = |(id, is_recorded)| {
+        let effect = match is_recorded {
+            true => "Retention now keeps them; EXPLAIN BACKUP SCHEDULE says until when",
+            false => "This cluster could not record that, so hold those that you need before retention expires them",
+        };
         format!(
-            "A drill found wrong rows in snapshot {id}, so other snapshots of database '{database}' may be the last with the \
-             right ones. {effect}"
+            "A drill found wrong rows in snapshot {id}, so other snapshots of its database may be the last with the right \
+             ones. {effect}"
         )
     };
-    Ok(marked.iter().map(warning).collect())
+    Ok(readable.chain(unreadable).map(warning).collect())
 }
 
 /// Drops snapshots and leaves their objects to [`prune`]. The outcome of one is `Conflict` if it is held or in use, and that

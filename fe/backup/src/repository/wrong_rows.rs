@@ -1,18 +1,18 @@
 //! Which snapshots may share the wrong rows that a drill found in another, by the metadata and by a repository's marks.
 
-use super::points::READ_TIMEOUT;
 use crate::context::Context;
-use coffer_fe_cluster::repositories::{within, within_more};
-use coffer_fe_meta::catalog::drill::WRONG_ROWS;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::drill::{WRONG_ROWS, WrongSnapshot};
 use coffer_fe_meta::command::{EvidenceChange, Extension};
 use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, RepositoryId};
-use coffer_repo::{Repository, SnapshotInfo, SnapshotSummary};
+use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotSummary};
 use coffer_stdx::Result;
 use coffer_stdx::error::Context as _;
 use futures::FutureExt;
+use std::collections::BTreeSet;
 
 /// The ids of a snapshot's cluster and database.
 pub(crate) type Source<'a> = (&'a String, u64);
@@ -29,27 +29,55 @@ fn is_known(state: &State, source: Source<'_>, label: &str, timestamp: &str) -> 
     }
 }
 
-/// The marked snapshots whose finding `state` lacks, because another cluster drilled them or older metadata was imported.
-pub(crate) async fn unknown_marks(state: &State, open: &Repository) -> Result<Vec<SnapshotSummary>> {
-    let marked = within_more("the repository", READ_TIMEOUT, open.snapshots_with_wrong_rows().boxed()).await;
-    let mut marked = marked.context(|| "read in which snapshots a drill has found wrong rows")?;
-    marked.retain(|one| !is_known(state, source_of(one), one.id.label(), one.id.timestamp()));
-    Ok(marked)
+/// The marked snapshots of one repository whose finding the metadata lacks, because another cluster drilled them or older
+/// metadata was imported.
+pub(crate) struct Marks {
+    repository: RepositoryId,
+    pub(crate) snapshots: Vec<SnapshotSummary>,
+    /// Those whose database is unknown, because their info is unreadable.
+    pub(crate) unreadable: Vec<SnapshotId>,
 }
 
-/// Adds the findings of these marked snapshots to the metadata, so that retention obeys them after the snapshots are gone.
-/// Returns false if the feature version does not allow that.
-pub(crate) async fn remember(context: &Context, repository: RepositoryId, marked: &[SnapshotSummary]) -> Result<bool> {
-    if context.meta.view(|state| state.rules < CLAIMS) {
-        return Ok(false);
+impl Marks {
+    pub(crate) async fn read(state: &State, repository: RepositoryId, open: &Repository) -> Result<Marks> {
+        let marked = within("the repository", open.snapshots_with_wrong_rows().boxed()).await;
+        let mut marks = Marks { repository, snapshots: Vec::new(), unreadable: Vec::new() };
+        for Listed { entry, summary, .. } in
+            marked.context(|| "read in which snapshots a drill has found wrong rows")?
+        {
+            let (label, timestamp) = (&entry.label, &entry.timestamp);
+            let is_logged = |one: &WrongSnapshot| (&one.label, &one.timestamp) == (label, timestamp);
+            match summary {
+                Some(one) if is_known(state, source_of(&one), label, timestamp) => {}
+                Some(one) => marks.snapshots.push(one),
+                None if state.extensions().wrong_snapshots.iter().any(is_logged) => {}
+                None => marks.unreadable.push(SnapshotId::new(label, timestamp)?),
+            }
+        }
+        Ok(marks)
     }
-    for one in marked {
-        let (label, timestamp) = (one.id.label().to_owned(), one.id.timestamp().to_owned());
-        let (cluster_id, db) = (one.cluster_id.clone(), DbId(one.database_id));
-        let change = EvidenceChange::WrongRows { repository, cluster_id, db, label, timestamp };
-        preparatory(context.propose(Extension::Evidence(change))).await?;
+
+    /// Leaves out the databases of other clusters, except those of `snapshots`.
+    pub(crate) fn concerning(mut self, state: &State, snapshots: &[&SnapshotSummary]) -> Marks {
+        let sources = BTreeSet::from_iter(snapshots.iter().copied().map(source_of));
+        self.snapshots.retain(|one| one.cluster_id == state.cluster_id || sources.contains(&source_of(one)));
+        self
     }
-    Ok(true)
+
+    /// Adds the findings to the metadata, so that retention obeys them after the marked snapshots are gone. Returns false
+    /// if the feature version does not allow that.
+    pub(crate) async fn remember(&self, context: &Context) -> Result<bool> {
+        if context.meta.view(|state| state.rules < CLAIMS) {
+            return Ok(false);
+        }
+        for one in &self.snapshots {
+            let (label, timestamp) = (one.id.label().to_owned(), one.id.timestamp().to_owned());
+            let (repository, cluster_id, db) = (self.repository, one.cluster_id.clone(), DbId(one.database_id));
+            let change = EvidenceChange::WrongRows { repository, cluster_id, db, label, timestamp };
+            preparatory(context.propose(Extension::Evidence(change))).await?;
+        }
+        Ok(true)
+    }
 }
 
 /// Warns about the findings in the metadata.

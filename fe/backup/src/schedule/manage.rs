@@ -7,7 +7,8 @@ use super::statement::{stored_selection, stored_timing};
 use super::{ownership, properties, timing};
 use crate::backup::submit::objects;
 use crate::context::Context;
-use crate::repository::{check_apart, check_copy_target, exposure, wrong_rows};
+use crate::repository::wrong_rows::Marks;
+use crate::repository::{check_apart, check_copy_target, exposure};
 use crate::submit::simulate;
 use coffer_fe_cluster::protection::MASTER_KEY;
 use coffer_fe_cluster::repositories::within;
@@ -134,8 +135,8 @@ pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<
     let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &evidence.listed, like);
     let labels = BTreeSet::from_iter(snapshots.iter().map(|(label, _)| label.as_str()));
     let adopted = evidence.listed.iter().flat_map(|one| &one.summary).filter(|one| labels.contains(one.id.label()));
-    let marked = evidence.unknown_marks(&Vec::from_iter(adopted)).await?;
-    wrong_rows::remember(context, schedule.spec.repository, &marked).await?;
+    let marks = Marks::read(&state, schedule.spec.repository, &evidence.open).await?;
+    marks.concerning(&state, &Vec::from_iter(adopted)).remember(context).await?;
     for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {
         let change = ScheduleChange::Ledger(LedgerChange::Adopt(batch.to_vec()));
         preparatory(context.meta.propose(Command::Schedule { id: schedule.id.clone(), change, now_ms: now_ms() }))

@@ -6,23 +6,23 @@ use super::chains::{self, Chain, Start};
 use super::plan::{self, Bases, Decision, Plan, Protected, Reason, Rules};
 use super::promise::Promise;
 use super::series::{self, Candidate, Integrity};
+use super::suspects::{self, Suspects};
 use crate::backup::{row_counts, tally};
 use crate::context::Context;
 use crate::dating::Dating;
 use crate::repository::points::READ_TIMEOUT;
 use crate::repository::prune_advice::promise_ms;
 use crate::repository::removal;
-use crate::repository::wrong_rows::{self, source_of};
+use crate::repository::wrong_rows::Marks;
 use crate::schedule::destination::Destination;
 use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
-use coffer_proto::ids::DbId;
 use coffer_repo::points::{AgedSegment, Archives};
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
-use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, SnapshotSummary, Tally};
+use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, Tally};
 use coffer_stdx::error::Context as _;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
@@ -43,7 +43,7 @@ const REPOSITORY: &str = "the repository";
 /// The snapshots in a destination's repository whose labels start with the schedule's name.
 pub(crate) struct Evidence<'a> {
     destination: Destination<'a>,
-    pub(super) open: Repository,
+    pub(crate) open: Repository,
     pub(crate) listed: Vec<Listed>,
     infos: Infos,
     /// This and the next two are read when the first database needs them.
@@ -54,8 +54,8 @@ pub(crate) struct Evidence<'a> {
     replaced: Mutex<BTreeSet<SnapshotId>>,
     /// The first object that could not be read, and for which the plans keep an older snapshot.
     pub(super) refusal: OnceLock<Error>,
-    /// The snapshots with wrong rows for which the plans keep others, and whose finding the metadata lacks.
-    pub(super) marks: OnceLock<Vec<SnapshotSummary>>,
+    /// See [`Suspects::marks`].
+    pub(super) marks: OnceLock<Vec<Marks>>,
 }
 
 /// The positions in one archive that a pass has found intact.
@@ -110,8 +110,12 @@ impl<'a> Evidence<'a> {
             planning.push(self.plan_database(database, newest, series.collect()).boxed());
         }
         let mut plans: Vec<Plan> = stream::iter(planning).buffered(PARALLEL).boxed().collect().await;
-        if let Err(error) = self.keep_for_wrong_rows(&mut plans).boxed().await {
-            plans.iter_mut().for_each(|plan| plan.suspend(error.clone()));
+        match suspects::keep(context, self.destination, &self.open, &self.listed, &mut plans).boxed().await {
+            Ok(Suspects { marks, doubt }) => {
+                self.marks.get_or_init(|| marks);
+                doubt.into_iter().for_each(|error| _ = self.refusal.set(error));
+            }
+            Err(error) => plans.iter_mut().for_each(|plan| plan.suspend(error.clone())),
         }
         let expiring = Vec::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| one.id.clone()));
         match self.protected(context, expiring).await {
@@ -126,35 +130,6 @@ impl<'a> Evidence<'a> {
             .boxed()
         };
         Ok(stream::iter(plans).map(check).buffered(PARALLEL).boxed().collect().await)
-    }
-
-    /// A series goes by name, so it continues after its database was dropped and restored, or the cluster was recovered.
-    /// A finding of wrong rows goes by id, and the metadata may lack one that the repository has.
-    async fn keep_for_wrong_rows(&self, plans: &mut [Plan]) -> Result<()> {
-        let state = self.destination.state;
-        let expiring = BTreeSet::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| &one.id));
-        let summaries = self.listed.iter().flat_map(|one| &one.summary);
-        let expiring = Vec::from_iter(summaries.filter(|one| expiring.contains(&one.id)));
-        if expiring.is_empty() {
-            return Ok(());
-        }
-        let unknown = self.unknown_marks(&expiring).await?;
-        let unknown = self.marks.get_or_init(|| unknown).iter().map(source_of);
-        let sources = BTreeSet::from_iter(unknown.chain(state.extensions().sources_with_wrong_rows()));
-        let stays = |one: &&SnapshotSummary| {
-            sources.contains(&source_of(one))
-                || one.cluster_id == state.cluster_id && state.found_wrong_rows(DbId(one.database_id))
-        };
-        let staying = BTreeSet::from_iter(expiring.into_iter().filter(stays).map(|one| &one.id));
-        plans.iter_mut().for_each(|plan| plan.keep_if(&Reason::MayHaveLastRightRows, |one| staying.contains(&one.id)));
-        Ok(())
-    }
-
-    /// Those of [`wrong_rows::unknown_marks`] that belong to the databases of these snapshots.
-    pub(crate) async fn unknown_marks(&self, snapshots: &[&SnapshotSummary]) -> Result<Vec<SnapshotSummary>> {
-        let sources = BTreeSet::from_iter(snapshots.iter().copied().map(source_of));
-        let marked = wrong_rows::unknown_marks(self.destination.state, &self.open).await?;
-        Ok(marked.into_iter().filter(|one| sources.contains(&source_of(one))).collect())
     }
 
     /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires.

@@ -1,7 +1,7 @@
 //! Retention: which snapshots of a schedule expire. **`plan` says why a snapshot is kept.**
 //!
-//! Modules, bottom to top: `series` sorts a listing by database, `plan` and `chains` decide, `promise` and `evidence` read
-//! what the decisions rely on, `pass` carries them out, and `explain` shows them.
+//! Modules, bottom to top: `series` sorts a listing by database, `plan` and `chains` decide, `promise`, `suspects` and
+//! `evidence` read what the decisions rely on, `pass` carries them out, and `explain` shows them.
 
 mod chains;
 pub(super) mod evidence;
@@ -10,6 +10,7 @@ pub(super) mod pass;
 pub(crate) mod plan;
 mod promise;
 pub(crate) mod series;
+mod suspects;
 
 pub use super::compat::in_retention::*;
 pub use super::policy::{Period, Policy};

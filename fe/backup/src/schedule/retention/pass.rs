@@ -7,7 +7,7 @@ use super::promise::lingering;
 use super::series::Candidate;
 use crate::context::Context;
 use crate::log::Deletion;
-use crate::repository::{findings, removal, wrong_rows};
+use crate::repository::{findings, removal};
 use crate::schedule::destination::{Destination, Report, Role};
 use crate::schedule::ownership;
 use coffer_fe_cluster::repositories::{numbered, within_more};
@@ -73,7 +73,9 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     let plans = evidence.plans(context, destination.newest()).await?;
     plans.iter().flat_map(|plan| &plan.problem).for_each(|problem| report.add(problem));
     findings::note_damage(context, record.id, evidence.damage()).await?;
-    wrong_rows::remember(context, record.id, evidence.marks.get().map_or(&[], Vec::as_slice)).await?;
+    for marks in evidence.marks.get().into_iter().flatten() {
+        marks.remember(context).await?;
+    }
     // After a problem, such as a missing newest snapshot, the listing may be incomplete.
     let change = ownership::ledger_change(destination, &evidence.listed).filter(|_| report.error.is_none());
     if let Some(command) = change.and_then(|change| destination.record_listing(change, report, now_ms())) {

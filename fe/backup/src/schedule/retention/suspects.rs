@@ -1,0 +1,103 @@
+//! Keeps the snapshots of a database in whose backups a drill has found wrong rows.
+//!
+//! A series goes by name, so it continues after its database was dropped and restored, or the cluster was recovered.
+//! A finding goes by id. For a snapshot of another cluster, or from before a metadata recovery, the metadata may lack the
+//! finding, and the mark may be in any repository.
+
+use super::plan::{Plan, Reason};
+use crate::context::Context;
+use crate::repository::wrong_rows::{Marks, source_of};
+use crate::schedule::destination::Destination;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::copy::COPY_TO;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::DbId;
+use coffer_repo::{Listed, SnapshotSummary};
+use coffer_stdx::{Error, Result};
+use futures::FutureExt;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+
+const KEPT: &str = "snapshots from another cluster or from before the metadata recovery were kept";
+
+#[derive(Default)]
+pub(super) struct Suspects {
+    /// The findings that the plans obey, and that the metadata lacks.
+    pub(super) marks: Vec<Marks>,
+    /// Why the snapshots whose findings the metadata may lack were all kept.
+    pub(super) doubt: Option<Error>,
+}
+
+/// `open` is the destination's repository, and `listed` has the snapshots of `plans`.
+pub(super) async fn keep(
+    context: &Context,
+    destination: Destination<'_>,
+    open: &coffer_repo::Repository,
+    listed: &[Listed],
+    plans: &mut [Plan],
+) -> Result<Suspects> {
+    let (state, mut found) = (destination.state, Suspects::default());
+    let ids = BTreeSet::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| &one.id));
+    let expiring = Vec::from_iter(listed.iter().flat_map(|one| &one.summary).filter(|one| ids.contains(&one.id)));
+    if expiring.is_empty() && state.recovery.epoch() == 0 {
+        return Ok(found);
+    }
+    let inherited = expiring
+        .iter()
+        .filter(|one| one.cluster_id != state.cluster_id || one.backup_time_ms <= state.recovery.started_ms());
+    let (inherited, own) = (BTreeSet::from_iter(inherited.map(|one| &one.id)), destination.repository()?);
+    let mut read = vec![(own, Ok(Marks::read(state, own.id, open).await?))];
+    if !inherited.is_empty() {
+        let reading = |other| async move {
+            let open = within("the repository", context.open(other).boxed()).await?;
+            Marks::read(state, other.id, &open).await
+        };
+        let others = Vec::from_iter(state.repositories.values().filter(|one| one.id != own.id));
+        let outcomes = join_all(Vec::from_iter(others.iter().map(|other| reading(*other).boxed()))).await;
+        read.extend(others.into_iter().zip(outcomes));
+    }
+    for (repository, marks) in read {
+        let doubt = doubt_about(repository, &marks).filter(|_| !inherited.is_empty());
+        match doubt {
+            // A lost cluster's repository may stay attached and unreachable for ever.
+            Some(error) if !is_used(destination, repository) => tracing::warn!(%error, "retention skips a repository"),
+            doubt => found.doubt = found.doubt.or(doubt.map(|error| error.while_doing(KEPT))),
+        }
+        found.marks.extend(marks.map(|marks| marks.concerning(state, &expiring)));
+    }
+    // DROP SNAPSHOT may have moved a finding from its mark to the metadata meanwhile.
+    let state = context.meta.view(State::clone);
+    let marked = found.marks.iter().flat_map(|marks| &marks.snapshots).map(source_of);
+    let sources = BTreeSet::from_iter(marked.chain(state.extensions().sources_with_wrong_rows()));
+    let stays = |one: &&&SnapshotSummary| {
+        sources.contains(&source_of(one))
+            || one.cluster_id == state.cluster_id && state.found_wrong_rows(DbId(one.database_id))
+    };
+    let staying = BTreeSet::from_iter(expiring.iter().filter(stays).map(|one| &one.id));
+    for plan in plans {
+        plan.keep_if(&Reason::MayHaveLastRightRows, |one| staying.contains(&one.id));
+        if let Some(doubt) = &found.doubt {
+            plan.keep_if(&Reason::Suspended(doubt.clone()), |one| inherited.contains(&one.id));
+        }
+    }
+    Ok(found)
+}
+
+fn is_used(Destination { schedule, .. }: Destination<'_>, repository: &Repository) -> bool {
+    repository.id == schedule.spec.repository || schedule.spec.properties.get(COPY_TO) == Some(&repository.name)
+}
+
+/// Why the repository may have a finding that cannot be attributed to a database.
+fn doubt_about(repository: &Repository, marks: &Result<Marks>) -> Option<Error> {
+    let name = &repository.name;
+    match marks {
+        Err(error) => Some(error.clone().while_doing(&format!("check repository {name} for wrong rows"))),
+        Ok(marks) => marks.unreadable.first().map(|id| {
+            Error::corrupt(format!(
+                "a drill found wrong rows in snapshot {id} of repository {name}, and its info is unreadable. Hold the \
+                 snapshots that you need, and then drop that one"
+            ))
+        }),
+    }
+}
