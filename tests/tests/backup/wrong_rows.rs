@@ -327,7 +327,13 @@ async fn after_an_import_retention_obeys_a_mark_in_another_repository() -> Outco
     db.run(KEEP_ONE).await?;
     let right = db.run_schedule().await?;
     lose_finding(&site, &db, &DRILL.replace("ON d", "ON far")).await?;
+    let far = db.root().with_file_name("__coffer_repository_far");
+    let away = site.cluster.dir().join("unmounted");
+    std::fs::rename(&far, &away)?;
     db.run("RESUME BACKUP SCHEDULE d").await?;
+    db.run("RUN BACKUP SCHEDULE d").await?;
+    db.wait_for_schedule(|row| row.get("LastError").contains("repository far could not be checked")).await?;
+    std::fs::rename(&away, &far)?;
     db.run_schedule().await?;
     assert!(db.labels_in("d").await?.contains(&right));
     assert!(format!("{:?}", db.protection().await?).contains("repository far may have wrong rows"));

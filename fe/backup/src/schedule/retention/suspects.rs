@@ -13,7 +13,7 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use coffer_repo::{Listed, SnapshotSummary};
+use coffer_repo::{Listed, SnapshotId, SnapshotSummary};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -57,13 +57,20 @@ pub(super) async fn keep(
         let outcomes = join_all(Vec::from_iter(others.iter().map(|other| reading(*other).boxed()))).await;
         read.extend(others.into_iter().zip(outcomes));
     }
+    let is_imported = expiring.iter().any(|one| one.cluster_id == state.cluster_id && inherited.contains(&one.id));
     for (repository, marks) in read {
-        let doubt = doubt_about(repository, &marks).filter(|_| !inherited.is_empty());
-        match doubt {
-            // A lost cluster's repository may stay attached and unreachable for ever.
-            Some(error) if !is_used(destination, repository) => tracing::warn!(%error, "retention skips a repository"),
-            doubt => found.doubt = found.doubt.or(doubt.map(|error| error.while_doing(KEPT))),
-        }
+        let doubt = match &marks {
+            Ok(marks) => {
+                marks.unreadable.first().filter(|_| !inherited.is_empty()).map(|id| unreadable(repository, id))
+            }
+            Err(error) if is_imported || is_used(destination, repository) => Some(unchecked(repository, error)),
+            // The repository that was lost with another cluster may stay attached for ever.
+            Err(error) => {
+                tracing::warn!(repository = %repository.name, %error, "cannot check a repository for drill findings");
+                None
+            }
+        };
+        found.doubt = found.doubt.or(doubt);
         found.marks.extend(marks.map(|marks| marks.concerning(state, &expiring)));
     }
     // DROP SNAPSHOT may have moved a finding from its mark to the metadata meanwhile.
@@ -88,16 +95,17 @@ fn is_used(Destination { schedule, .. }: Destination<'_>, repository: &Repositor
     repository.id == schedule.spec.repository || schedule.spec.properties.get(COPY_TO) == Some(&repository.name)
 }
 
-/// Why the repository may have a finding that cannot be attributed to a database.
-fn doubt_about(repository: &Repository, marks: &Result<Marks>) -> Option<Error> {
-    let name = &repository.name;
-    match marks {
-        Err(error) => Some(error.clone().while_doing(&format!("check repository {name} for wrong rows"))),
-        Ok(marks) => marks.unreadable.first().map(|id| {
-            Error::corrupt(format!(
-                "a drill found wrong rows in snapshot {id} of repository {name}, and its info is unreadable. Hold the \
-                 snapshots that you need, and then drop that one"
-            ))
-        }),
-    }
+fn unchecked(Repository { name, .. }: &Repository, error: &Error) -> Error {
+    let message = format!(
+        "{KEPT}, because repository {name} could not be checked for drill findings; make it readable, or drop it if it is \
+         lost. {error}"
+    );
+    Error::new(error.kind(), message)
+}
+
+fn unreadable(Repository { name, .. }: &Repository, id: &SnapshotId) -> Error {
+    Error::corrupt(format!(
+        "{KEPT}, because a drill found wrong rows in snapshot {id} of repository {name}, whose info is unreadable; hold the \
+         snapshots that you need, and then drop that one"
+    ))
 }
