@@ -9,6 +9,9 @@ use std::collections::BTreeSet;
 
 /// How the `metadata_damage` of a snapshot begins if a drill has found wrong rows in it. This text is part of the format.
 pub(crate) const WRONG_ROWS: &str = "a drill found wrong rows";
+/// These two precede the ids at the end of that text, and are part of the format too.
+const DATABASE: &str = " (database ";
+const CLUSTER: &str = " of cluster ";
 /// Per snapshot. The newest stay.
 const MAX_DRILLED_RANGES: usize = 64;
 
@@ -144,10 +147,46 @@ impl WrongRows {
         format!("{}/{}", info.pack_prefix, info.meta.name)
     }
 
-    /// The text of the mark.
-    pub fn problem_in(partition: &str) -> String {
+    /// The text of the mark. It ends with the snapshot's source, because the snapshot's info may get lost.
+    pub fn problem_in(info: &SnapshotInfo, partition: &str) -> String {
         format!(
-            "{WRONG_ROWS} in {partition}, which REPAIR cannot correct. Take a full backup, drill that, and drop this snapshot"
+            "{WRONG_ROWS} in {partition}, which REPAIR cannot correct. Take a full backup, drill that, and drop this \
+             snapshot{DATABASE}{}{CLUSTER}{})",
+            info.database_id, info.cluster_id
         )
+    }
+}
+
+/// What a repository's mark of wrong rows says, even after its snapshot is gone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Mark {
+    /// The marked snapshot.
+    pub id: SnapshotId,
+    /// The id of the cluster that took the snapshot.
+    pub cluster_id: String,
+    /// The database's id in that cluster.
+    pub database_id: u64,
+}
+
+impl Mark {
+    /// `problem` comes from [`WrongRows::problem_in`].
+    pub(crate) fn parse(id: &SnapshotId, problem: &str) -> Option<Mark> {
+        let (database, cluster) = problem.rsplit_once(DATABASE)?.1.strip_suffix(')')?.split_once(CLUSTER)?;
+        Some(Mark { id: id.clone(), cluster_id: cluster.to_owned(), database_id: database.parse().ok()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_mark_names_its_source_whatever_the_partition_is_called() {
+        let id = SnapshotId::new("s", "2026-01-01-00-00-00").unwrap();
+        let stored = "a drill found wrong rows in d.t (database 1 of cluster x), which REPAIR cannot correct. Take a full \
+                      backup, drill that, and drop this snapshot (database 10004 of cluster 7f3a)";
+        let mark = Mark::parse(&id, stored).unwrap();
+        assert_eq!((mark.cluster_id.as_str(), mark.database_id), ("7f3a", 10004));
     }
 }

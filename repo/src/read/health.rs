@@ -5,7 +5,7 @@
 
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
-use crate::format::health::{Drilled, HealthRecord, PackDamage, SnapshotEntry, SnapshotHealth};
+use crate::format::health::{Drilled, HealthRecord, Mark, PackDamage, SnapshotEntry, SnapshotHealth};
 use crate::format::info::{parse_json, to_json_within};
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::repository::Repository;
@@ -42,8 +42,8 @@ pub(crate) struct Health {
     pub(crate) drilled: BTreeMap<SnapshotId, Drilled>,
     /// For an unverified snapshot, since when each job of a continuous verification has read its manifests.
     pub(crate) covered_ms: BTreeMap<SnapshotId, u64>,
-    /// The labels of all snapshots with wrong rows, wanted or not.
-    pub(crate) wrong_labels: BTreeSet<String>,
+    /// All stored marks of wrong rows, wanted or not.
+    pub(crate) marks: BTreeMap<SnapshotId, Mark>,
     /// The records that the next write replaces.
     sources: BTreeSet<Checksum>,
     /// The corrupt records. They are not deleted, because they show that earlier findings may have been lost.
@@ -90,8 +90,8 @@ impl Health {
         let current = records.into_iter().filter(|(name, _)| !replaced.contains(name));
         for record in current.filter_map(|(_, record)| record) {
             health.packs.extend(record.packs.iter().map(|damage| (damage.pack, damage.clone())));
-            let wrong = record.snapshots.iter().filter(|entry| entry.health.wrong_rows().is_some());
-            health.wrong_labels.extend(wrong.map(|entry| entry.snapshot.label().to_owned()));
+            let mark = |entry: &SnapshotEntry| Mark::parse(&entry.snapshot, &entry.health.wrong_rows()?);
+            health.marks.extend(record.snapshots.iter().filter_map(mark).map(|mark| (mark.id.clone(), mark)));
             for entry in record.snapshots.iter().filter(|entry| wanted.has(&entry.snapshot)) {
                 if let Some(ms) = entry.covered_ms {
                     let known = health.covered_ms.entry(entry.snapshot.clone()).or_default();

@@ -31,7 +31,7 @@ mod segments;
 mod unread;
 mod wrong_rows;
 
-pub use crate::format::health::{PackDamage, WrongRows};
+pub use crate::format::health::{Mark, PackDamage, WrongRows};
 pub use check::{Examiner, PackContents};
 pub use conclusion::{Conclusion, DatabaseRead, Stamp};
 pub use inventory::Inventory;

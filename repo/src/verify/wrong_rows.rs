@@ -2,10 +2,11 @@
 
 use super::inventory::Inventory;
 use super::report::Finding;
-use crate::format::health::WrongRows;
+use crate::format::health::{Mark, WrongRows};
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
 use crate::read::health::{Health, Wanted};
+use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present, unless_transient};
 use crate::view::list::Listed;
@@ -56,22 +57,26 @@ impl Repository {
         Ok(())
     }
 
-    /// Whether any snapshot of the same database as `info` is marked.
+    /// Whether the repository still has a marked snapshot of the same database as `info`.
     pub async fn has_wrong_rows_in_database(&self, info: &SnapshotInfo) -> Result<bool> {
-        let marked = self.snapshots_with_wrong_rows().await?;
-        let mut readable = marked.iter().flat_map(|one| &one.summary);
-        Ok(readable.any(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id))
+        let mut marks = self.marks_of_wrong_rows().await?;
+        marks.retain(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id);
+        if marks.is_empty() {
+            return Ok(false);
+        }
+        let labels = BTreeSet::from_iter(marks.iter().map(|one| one.id.label().to_owned()));
+        let is_marked = |listed: &Listed| {
+            marks
+                .iter()
+                .any(|one| (one.id.label(), one.id.timestamp()) == (&listed.entry.label, &listed.entry.timestamp))
+        };
+        let listed = self.summaries(labels.into_iter().collect()).await?;
+        Ok(listed.iter().any(|one| one.entry.status != SnapshotStatus::Incomplete && is_marked(one)))
     }
 
-    /// All marked snapshots, including those whose info is unreadable.
-    pub async fn snapshots_with_wrong_rows(&self) -> Result<Vec<Listed>> {
-        let labels = self.recorded_health(Wanted::Only(&BTreeSet::new())).await?.wrong_labels;
-        if labels.is_empty() {
-            return Ok(Vec::new());
-        }
-        let listed = self.summaries(labels.into_iter().collect()).await?;
-        let exists = |one: &Listed| one.summary.is_some() || one.damage.is_some();
-        Ok(listed.into_iter().filter(|one| exists(one) && one.health.wrong_rows().is_some()).collect())
+    /// All stored marks. That of a snapshot which is gone stays until the next verification.
+    pub async fn marks_of_wrong_rows(&self) -> Result<Vec<Mark>> {
+        Ok(self.stored_health(Wanted::Only(&BTreeSet::new())).await?.marks.into_values().collect())
     }
 
     /// The text of the snapshot's mark.

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use coffer_tests::mysql::Sql;
 use coffer_tests::node::program;
 use coffer_tests::{Cluster, Outcome, eventually};
+use std::path::Path;
 
 const KEEP_ONE: &str = "CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
 
@@ -315,49 +316,104 @@ async fn lose_finding(site: &Site, db: &Database<'_>, statement: &str) -> Outcom
     site.cluster.until_alive().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn after_an_import_retention_obeys_a_mark_in_another_repository() -> Outcome {
-    let site = Site::small().await?;
-    let db = forged(&site).await?;
+/// Moves the snapshot `s` to a new repository `far`.
+async fn move_far(db: &Database<'_>) -> Outcome {
     db.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
     db.run("COPY SNAPSHOT s FROM d TO far").await?;
     db.sql().job_finished("SHOW COPY").await?;
     db.wait_for_leases(0).await?;
-    db.run("DROP SNAPSHOT s ON d").await?;
+    db.run("DROP SNAPSHOT s ON d").await
+}
+
+/// Runs the schedule while `far` is unmounted, and again once it is back.
+async fn run_around_an_outage(cluster: &Cluster, db: &Database<'_>, statement: &str) -> Outcome {
+    let far = db.root().with_file_name("__coffer_repository_far");
+    let away = cluster.dir().join("unmounted");
+    std::fs::rename(&far, &away)?;
+    cluster.sql().run(statement).await?;
+    cluster.sql().run("RUN BACKUP SCHEDULE d").await?;
+    eventually("retention reports the repository", TIMEOUT, || async {
+        let rows = cluster.sql().query("SHOW BACKUP SCHEDULES").await?;
+        ensure!(rows[0].get("LastError").contains("repository far could not be checked"), "{rows:?}");
+        Ok(())
+    })
+    .await?;
+    std::fs::rename(&away, &far)?;
+    run_until_idle(cluster, "RUN BACKUP SCHEDULE d").await
+}
+
+async fn import_with_the_mark_in_another_repository(is_dated_ahead: bool) -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    move_far(&db).await?;
     db.run(KEEP_ONE).await?;
     let right = db.run_schedule().await?;
+    if is_dated_ahead {
+        date_ahead(&db, &right).await?;
+    }
     lose_finding(&site, &db, &DRILL.replace("ON d", "ON far")).await?;
-    let far = db.root().with_file_name("__coffer_repository_far");
-    let away = site.cluster.dir().join("unmounted");
-    std::fs::rename(&far, &away)?;
-    db.run("RESUME BACKUP SCHEDULE d").await?;
-    db.run("RUN BACKUP SCHEDULE d").await?;
-    db.wait_for_schedule(|row| row.get("LastError").contains("repository far could not be checked")).await?;
-    std::fs::rename(&away, &far)?;
-    db.run_schedule().await?;
+    run_around_an_outage(&site.cluster, &db, "RESUME BACKUP SCHEDULE d").await?;
     assert!(db.labels_in("d").await?.contains(&right));
     assert!(format!("{:?}", db.protection().await?).contains("repository far may have wrong rows"));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_an_import_retention_obeys_a_mark_whose_info_is_unreadable() -> Outcome {
+async fn after_an_import_retention_obeys_a_mark_in_another_repository() -> Outcome {
+    import_with_the_mark_in_another_repository(false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_is_dated_after_the_import_also_waits_for_the_other_repositories() -> Outcome {
+    import_with_the_mark_in_another_repository(true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adopted_snapshots_wait_for_a_repository_that_the_schedule_does_not_use() -> Outcome {
+    let site = Site::small().await?;
+    let (db, other) = (forged(&site).await?, site.peer().await?);
+    move_far(&db).await?;
+    db.run(KEEP_ONE).await?;
+    let right = db.run_schedule().await?;
+    assert!(drill(&db, &DRILL.replace("ON d", "ON far")).await?.get("Status").starts_with("[CORRUPT"));
+    let mut sql = other.cluster.sql();
+    sql.run(&db.create_repository).await?;
+    sql.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
+    sql.run("RESTORE SNAPSHOT d.older FROM d").await?;
+    sql.job_finished("SHOW RESTORE FROM d").await?;
+    db.wait_for_leases(0).await?;
+    sql.run(KEEP_ONE).await?;
+    run_around_an_outage(&other.cluster, &db, "ALTER BACKUP SCHEDULE d ADOPT SNAPSHOTS LIKE '%'").await?;
+    let rows = sql.table("EXPLAIN BACKUP SCHEDULE d").await?;
+    assert!(rows.iter().any(|row| row.contains(&right) && row.concat().contains("found wrong rows")), "{rows:?}");
+    Ok(())
+}
+
+async fn import_with_a_mark_whose_info_is_lost(lose: fn(&Path) -> std::io::Result<()>) -> Outcome {
     let site = Site::small().await?;
     let db = forged(&site).await?;
     db.run(KEEP_ONE).await?;
     let right = db.run_schedule().await?;
     lose_finding(&site, &db, DRILL).await?;
     for path in db.files("__ss_s").iter().filter(|path| path.to_string_lossy().contains("__info_")) {
-        std::fs::write(path, "damaged")?;
+        lose(path)?;
     }
+    db.run("PRUNE REPOSITORY d").await?;
     db.run("RESUME BACKUP SCHEDULE d").await?;
     db.run_schedule().await?;
     assert!(db.labels_in("d").await?.contains(&right));
-    db.wait_for_schedule(|row| row.get("LastError").contains("found wrong rows")).await?;
-    let mut sql = db.sql();
-    sql.run("DROP SNAPSHOT s ON d").await?;
-    assert!(format!("{:?}", sql.table("SHOW WARNINGS").await?).contains("could not record that"));
+    assert_eq!(db.protection().await?.get("DrillStatus"), "FAILED");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_an_import_retention_obeys_a_mark_whose_info_is_unreadable() -> Outcome {
+    import_with_a_mark_whose_info_is_lost(|path| std::fs::write(path, "damaged")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_an_import_retention_obeys_a_mark_whose_info_is_missing() -> Outcome {
+    import_with_a_mark_whose_info_is_lost(|path| std::fs::remove_file(path)).await
 }
 
 async fn import_from_before_the_finding(has_cleared_finding: bool, drops_marked: bool) -> Outcome {

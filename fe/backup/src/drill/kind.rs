@@ -160,7 +160,7 @@ impl Runner<'_> {
                 checked.inspect_err(|_| _ = failures.fetch_add(1, Ordering::Relaxed))?;
                 failures.store(0, Ordering::Relaxed);
                 if let Some(partition) = self.drill.damage.iter().find_map(|fault| fault.partitions.first()) {
-                    self.note_wrong_rows(&info, WrongRows::problem_in(partition));
+                    self.note_wrong_rows(&info, WrongRows::problem_in(&info, partition));
                 }
                 self.drill.next = last.partition.id + 1;
             }

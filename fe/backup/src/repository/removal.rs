@@ -81,20 +81,17 @@ async fn keep_findings(
 ) -> Result<Vec<String>> {
     let mut marks = Marks::read(&context.meta.view(State::clone), repository, open).await?;
     marks.snapshots.retain(|one| targets.contains(&one.id));
-    let is_recorded = marks.remember(context).await?;
-    let readable = marks.snapshots.iter().map(|one| (&one.id, is_recorded));
-    let unreadable = marks.unreadable.iter().filter(|id| targets.contains(id)).map(|id| (id, false));
-    let warning = |(id, is_recorded)| {
-        let effect = match is_recorded {
-            true => "Retention now keeps them; EXPLAIN BACKUP SCHEDULE says until when",
-            false => "This cluster could not record that, so hold those that you need before retention expires them",
-        };
+    let effect = match marks.remember(context).await? {
+        true => "Retention now keeps them; EXPLAIN BACKUP SCHEDULE says until when",
+        false => "This cluster could not record that, so hold those that you need before retention expires them",
+    };
+    let warning = |id: &SnapshotId| {
         format!(
             "A drill found wrong rows in snapshot {id}, so other snapshots of its database may be the last with the right \
              ones. {effect}"
         )
     };
-    Ok(readable.chain(unreadable).map(warning).collect())
+    Ok(marks.snapshots.iter().map(|mark| warning(&mark.id)).collect())
 }
 
 /// Drops snapshots and leaves their objects to [`prune`]. The outcome of one is `Conflict` if it is held or in use, and that

@@ -8,7 +8,8 @@ use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, RepositoryId};
-use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotSummary};
+use coffer_repo::verify::Mark;
+use coffer_repo::{Repository, SnapshotInfo, SnapshotSummary};
 use coffer_stdx::Result;
 use coffer_stdx::error::Context as _;
 use futures::FutureExt;
@@ -21,6 +22,10 @@ pub(crate) fn source_of(snapshot: &SnapshotSummary) -> Source<'_> {
     (&snapshot.cluster_id, snapshot.database_id)
 }
 
+pub(crate) fn marked_source(mark: &Mark) -> Source<'_> {
+    (&mark.cluster_id, mark.database_id)
+}
+
 /// Whether the metadata has a finding, even a cleared one, that covers this snapshot.
 fn is_known(state: &State, source: Source<'_>, label: &str, timestamp: &str) -> bool {
     match *source.0 == state.cluster_id {
@@ -29,38 +34,31 @@ fn is_known(state: &State, source: Source<'_>, label: &str, timestamp: &str) -> 
     }
 }
 
-/// The marked snapshots of one repository whose finding the metadata lacks, because another cluster drilled them or older
-/// metadata was imported.
+/// The marks in one repository whose finding the metadata lacks, because another cluster ran the drill or older metadata was
+/// imported.
 pub(crate) struct Marks {
     repository: RepositoryId,
-    pub(crate) snapshots: Vec<SnapshotSummary>,
-    /// Those whose database is unknown, because their info is unreadable.
-    pub(crate) unreadable: Vec<SnapshotId>,
+    pub(crate) snapshots: Vec<Mark>,
 }
 
 impl Marks {
     pub(crate) async fn read(state: &State, repository: RepositoryId, open: &Repository) -> Result<Marks> {
-        let marked = within("the repository", open.snapshots_with_wrong_rows().boxed()).await;
-        let mut marks = Marks { repository, snapshots: Vec::new(), unreadable: Vec::new() };
-        for Listed { entry, summary, .. } in
-            marked.context(|| "read in which snapshots a drill has found wrong rows")?
-        {
-            let (label, timestamp) = (&entry.label, &entry.timestamp);
-            let is_logged = |one: &WrongSnapshot| (&one.label, &one.timestamp) == (label, timestamp);
-            match summary {
-                Some(one) if is_known(state, source_of(&one), label, timestamp) => {}
-                Some(one) => marks.snapshots.push(one),
-                None if state.extensions().wrong_snapshots.iter().any(is_logged) => {}
-                None => marks.unreadable.push(SnapshotId::new(label, timestamp)?),
-            }
-        }
-        Ok(marks)
+        let marks = within("the repository", open.marks_of_wrong_rows().boxed()).await;
+        let mut snapshots = marks.context(|| "read in which snapshots a drill has found wrong rows")?;
+        snapshots.retain(|mark| {
+            let (label, timestamp) = (mark.id.label(), mark.id.timestamp());
+            let is_same = |one: &WrongSnapshot| one.label == label && one.timestamp == timestamp;
+            let is_logged =
+                mark.cluster_id == state.cluster_id && state.extensions().wrong_snapshots.iter().any(is_same);
+            !is_logged && !is_known(state, marked_source(mark), label, timestamp)
+        });
+        Ok(Marks { repository, snapshots })
     }
 
     /// Leaves out the databases of other clusters, except those of `snapshots`.
     pub(crate) fn concerning(mut self, state: &State, snapshots: &[&SnapshotSummary]) -> Marks {
         let sources = BTreeSet::from_iter(snapshots.iter().copied().map(source_of));
-        self.snapshots.retain(|one| one.cluster_id == state.cluster_id || sources.contains(&source_of(one)));
+        self.snapshots.retain(|one| one.cluster_id == state.cluster_id || sources.contains(&marked_source(one)));
         self
     }
 

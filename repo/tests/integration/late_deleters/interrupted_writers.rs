@@ -67,8 +67,8 @@ async fn the_next_check_completes_the_markers_of_a_wrong_clock() {
 }
 
 async fn wrong_rows_in(repository: &Repository, label: &str) -> WrongRows {
-    let identity = WrongRows::identity_of(&repository.read_info(&id(label)).await.unwrap());
-    WrongRows::new(id(label), identity, WrongRows::problem_in("d.t"))
+    let info = repository.read_info(&id(label)).await.unwrap();
+    WrongRows::new(id(label), WrongRows::identity_of(&info), WrongRows::problem_in(&info, "d.t"))
 }
 
 async fn is_listed_ok(repository: &Repository, label: &str) -> bool {
@@ -99,7 +99,8 @@ async fn a_mark_that_full_storage_refused_counts_until_a_verification_stores_it(
     let fixture = Fixture::new(false).await;
     let store = store_of(&fixture.objects).await;
     let elsewhere = fixture.open(store.clone()).await.unwrap();
-    let namesake = WrongRows::new(id("s0"), "another snapshot".to_owned(), WrongRows::problem_in("d.t"));
+    let problem = WrongRows::problem_in(&elsewhere.read_info(&id("s0")).await.unwrap(), "d.t");
+    let namesake = WrongRows::new(id("s0"), "another snapshot".to_owned(), problem);
     let known = vec![wrong_rows_in(&elsewhere, "s1").await, namesake];
     let filled = fixture.open(Arc::new(Faulty::new(store, full))).await.unwrap().with_wrong_rows(known.clone());
     assert!(filled.record_wrong_rows(&known[0]).await.is_err());
