@@ -416,6 +416,56 @@ async fn after_an_import_retention_obeys_a_mark_whose_info_is_missing() -> Outco
     import_with_a_mark_whose_info_is_lost(|path| std::fs::remove_file(path)).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_cluster_learns_the_finding_although_its_snapshot_was_dropped_too_early() -> Outcome {
+    let site = Site::small().await?;
+    let (db, other) = (forged(&site).await?, site.peer().await?);
+    db.run(KEEP_ONE).await?;
+    let right = db.run_schedule().await?;
+    db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.wait_for_leases(0).await?;
+    let mut first = db.sql();
+    first.run("DROP SNAPSHOT s ON d").await?;
+    let warnings = format!("{:?}", first.table("SHOW WARNINGS").await?);
+    other.cluster.sql().run(&db.create_repository).await?;
+    for statement in [
+        "RESTORE ALL DATABASES FROM d PROPERTIES ('wait' = 'true')",
+        "VERIFY REPOSITORY d PROPERTIES ('wait' = 'true')",
+        "RESUME BACKUP SCHEDULE d",
+        "RUN BACKUP SCHEDULE d",
+        "RUN BACKUP SCHEDULE d",
+    ] {
+        run_until_idle(&other.cluster, statement).await?;
+    }
+    assert!(db.labels_in("d").await?.contains(&right));
+    assert!(warnings.contains("No later drill has cleared"), "{warnings}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mark_of_a_dropped_snapshot_with_a_later_date_does_not_raise_a_cleared_finding_again() -> Outcome {
+    let site = Site::small().await?;
+    let db = forged(&site).await?;
+    db.run(KEEP_ONE).await?;
+    db.run_schedule().await?;
+    lose_finding(&site, &db, DRILL).await?;
+    let timestamp = db.show_snapshot("s").await?.get("Timestamp").to_owned();
+    date_ahead(&db, "s").await?;
+    for path in db.files("verification") {
+        let record = std::fs::read_to_string(&path)?.replace(&timestamp, "2100-01-01-00-00-00");
+        std::fs::remove_file(&path)?;
+        std::fs::write(path.with_file_name(blake3::hash(record.as_bytes()).to_string()), record)?;
+    }
+    assert_eq!(db.show_snapshot("s").await?.get("State"), "DAMAGED");
+    db.run("DROP SNAPSHOT s ON d").await?;
+    drill_new_backup(&db).await?;
+    db.run("RESUME BACKUP SCHEDULE d").await?;
+    db.run_schedule().await?;
+    assert_eq!(db.protection().await?.get("DrillStatus"), "OK");
+    Ok(())
+}
+
 async fn import_from_before_the_finding(has_cleared_finding: bool, drops_marked: bool) -> Outcome {
     let site = Site::small().await?;
     let db = forged(&site).await?;

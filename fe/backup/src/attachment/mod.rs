@@ -43,7 +43,7 @@ pub async fn attach(context: &Context, statement: &AttachSnapshot) -> Result<Vec
     let open = within(REPOSITORY, context.open(&repository)).await?;
     let (info, meta, mut warnings) = within(REPOSITORY, read(&open, statement, timestamp)).await?;
     context.meta.view(|state| wrong_rows::warn_if_known(state, &info, &mut warnings));
-    wrong_rows::warn_if_marked(&open, &info, &mut warnings).await?;
+    wrong_rows::warn_if_marked(context, &open, &info, &mut warnings).await?;
     let attachment = Attachment {
         repository: repository.id,
         label: info.label.clone(),

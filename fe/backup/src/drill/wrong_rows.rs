@@ -3,6 +3,7 @@
 use super::batch::Part;
 use crate::context::Context;
 use crate::repository::findings::report_in_health;
+use crate::repository::wrong_rows::{all_marks, marked_source, source_of};
 use coffer_fe_cluster::repositories::{within, wrong_rows};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::drill::{Drill, WrongSnapshot};
@@ -75,10 +76,15 @@ pub(super) async fn dated_later(
     info: &SnapshotInfo,
     drill: &mut Drill,
 ) -> Result<()> {
-    let listing = async { context.open(repository).await?.begin_listing().await?.unchecked().await };
-    let (listed, state) = (within("the repository", listing.boxed()).await?, context.meta.view(State::clone));
-    for one in listed.iter().filter(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id) {
-        let (label, timestamp) = (one.id.label(), one.id.timestamp());
+    let open = within("the repository", context.open(repository).boxed()).await?;
+    let listing = async { open.begin_listing().await?.unchecked().await };
+    let (listed, marks) = (within("the repository", listing.boxed()).await?, all_marks(&open).await?);
+    let (source, state) = ((&info.cluster_id, info.database_id), context.meta.view(State::clone));
+    let stored = listed.iter().filter(|one| source_of(one) == source).map(|one| &one.id);
+    // The mark of a snapshot that is gone would raise the finding again.
+    let marked = marks.iter().filter(|mark| marked_source(mark) == source).map(|mark| &mark.id);
+    for id in stored.chain(marked) {
+        let (label, timestamp) = (id.label(), id.timestamp());
         if timestamp >= info.timestamp.as_str()
             && (label != info.label || timestamp != info.timestamp)
             && state.backup_job(DbId(info.database_id), label, timestamp) < drill.backup_job

@@ -5,6 +5,7 @@ use super::role;
 use crate::context::Context;
 use crate::global::Change;
 use crate::repository::findings::Findings;
+use crate::repository::wrong_rows;
 use crate::restore::submit::load::{Loaded, load_from};
 use crate::restore::submit::point::{Found, Rules, Search};
 use crate::restore::submit::request::RestoreRequest;
@@ -18,6 +19,7 @@ use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties};
 use coffer_repo::points::RecoveryPoint;
+use coffer_repo::verify::Mark;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
@@ -156,6 +158,7 @@ impl<'a> Source<'a> {
             .filter_map(|(_, newest)| Some(newest.as_ref().ok()?.as_ref()?.point.end_ms))
             .fold(u64::MAX, u64::min);
         found.sort_by_key(|(database, _)| (database.name.clone(), Reverse(database.seen_ms)));
+        let marks = &wrong_rows::all_marks(&self.search.listing.open).await?;
         let (mut decisions, mut previous) = (Vec::new(), None);
         for (database, newest) in found {
             let is_replaced = previous.replace(database.name.clone()).as_ref() == Some(&database.name);
@@ -163,7 +166,7 @@ impl<'a> Source<'a> {
                 let mut findings = Findings::default();
                 let decided = match is_replaced {
                     true => Ok(Decision::replaced(&database)),
-                    false => self.decide(cluster, &database, newest, &mut findings).await,
+                    false => self.decide(cluster, &database, newest, marks, &mut findings).await,
                 };
                 (database.name, decided, findings)
             };
@@ -239,6 +242,7 @@ impl<'a> Source<'a> {
         cluster: &Cluster<'_>,
         database: &Evidence<'_>,
         newest: Result<Option<Found>>,
+        marks: &[Mark],
         findings: &mut Findings,
     ) -> Result<Decision<'a>> {
         let (state, name) = (self.context.meta.view(State::clone), &database.name);
@@ -262,12 +266,16 @@ impl<'a> Source<'a> {
                 self.doubt_about_empty(name, newest.as_ref(), listed_ms)?.into_iter().chain(closed).collect();
             return Ok(Decision { step, warnings, ..Decision::nothing(action, "it was empty") });
         }
-        let found = newest.ok_or_else(|| match cluster.left_behind.get(name) {
+        let mut found = newest.ok_or_else(|| match cluster.left_behind.get(name) {
             Some(id) => {
                 Error::not_found(format!("only an earlier cluster has snapshots of it; set \"cluster_id\" = \"{id}\""))
             }
             None => Error::not_found("it had tables, but this repository has no snapshot of them from that time"),
         })?;
+        let source = (&found.point.cluster_id, found.point.database_id);
+        if *source.0 != state.cluster_id && wrong_rows::has_source(marks, source) {
+            wrong_rows::warn(&mut found.warnings);
+        }
         let request = RestoreRequest::internal(
             self.context,
             &self.search.listing.repository,

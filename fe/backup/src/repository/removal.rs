@@ -6,7 +6,7 @@
 use super::check_writable;
 use super::overlap::is_same;
 use super::prune_advice::Advice;
-use super::wrong_rows::Marks;
+use super::wrong_rows::{Marks, all_marks};
 use crate::context::Context;
 use crate::log;
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -16,7 +16,7 @@ use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::DropSnapshot;
-use coffer_proto::ids::RepositoryId;
+use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::{DropPlan, Dropper, PruneReport, Remover, SnapshotId, SnapshotSummary, layout};
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
@@ -79,8 +79,9 @@ async fn keep_findings(
     open: &coffer_repo::Repository,
     targets: &[SnapshotId],
 ) -> Result<Vec<String>> {
-    let mut marks = Marks::read(&context.meta.view(State::clone), repository, open).await?;
-    marks.snapshots.retain(|one| targets.contains(&one.id));
+    let mut all = all_marks(open).await?;
+    all.retain(|mark| targets.contains(&mark.id));
+    let marks = context.meta.view(|state| Marks::among(state, repository, all.clone()));
     let effect = match marks.remember(context).await? {
         true => "Retention now keeps them; EXPLAIN BACKUP SCHEDULE says until when",
         false => "This cluster could not record that, so hold those that you need before retention expires them",
@@ -91,7 +92,18 @@ async fn keep_findings(
              ones. {effect}"
         )
     };
-    Ok(marks.snapshots.iter().map(|mark| warning(&mark.id)).collect())
+    let forgotten = |id: &SnapshotId| {
+        format!(
+            "No later drill has cleared the wrong rows that were found in snapshot {id}. The repository's next verification \
+             deletes its record of them, so after the loss of this cluster's metadata, retention could expire the last right \
+             rows. Take a full backup and drill it, or hold the snapshots that you need"
+        )
+    };
+    context.meta.view(|state| {
+        all.retain(|mark| mark.cluster_id == state.cluster_id && state.found_wrong_rows(DbId(mark.database_id)))
+    });
+    let learnt = marks.snapshots.iter().map(|mark| warning(&mark.id));
+    Ok(learnt.chain(all.iter().map(|mark| forgotten(&mark.id))).collect())
 }
 
 /// Drops snapshots and leaves their objects to [`prune`]. The outcome of one is `Conflict` if it is held or in use, and that

@@ -34,6 +34,15 @@ fn is_known(state: &State, source: Source<'_>, label: &str, timestamp: &str) -> 
     }
 }
 
+pub(crate) async fn all_marks(open: &Repository) -> Result<Vec<Mark>> {
+    let marks = within("the repository", open.marks_of_wrong_rows().boxed()).await;
+    marks.context(|| "read in which snapshots a drill has found wrong rows")
+}
+
+pub(crate) fn has_source(marks: &[Mark], source: Source<'_>) -> bool {
+    marks.iter().any(|mark| marked_source(mark) == source)
+}
+
 /// The marks in one repository whose finding the metadata lacks, because another cluster ran the drill or older metadata was
 /// imported.
 pub(crate) struct Marks {
@@ -43,8 +52,10 @@ pub(crate) struct Marks {
 
 impl Marks {
     pub(crate) async fn read(state: &State, repository: RepositoryId, open: &Repository) -> Result<Marks> {
-        let marks = within("the repository", open.marks_of_wrong_rows().boxed()).await;
-        let mut snapshots = marks.context(|| "read in which snapshots a drill has found wrong rows")?;
+        Ok(Marks::among(state, repository, all_marks(open).await?))
+    }
+
+    pub(crate) fn among(state: &State, repository: RepositoryId, mut snapshots: Vec<Mark>) -> Marks {
         snapshots.retain(|mark| {
             let (label, timestamp) = (mark.id.label(), mark.id.timestamp());
             let is_same = |one: &WrongSnapshot| one.label == label && one.timestamp == timestamp;
@@ -52,7 +63,7 @@ impl Marks {
                 mark.cluster_id == state.cluster_id && state.extensions().wrong_snapshots.iter().any(is_same);
             !is_logged && !is_known(state, marked_source(mark), label, timestamp)
         });
-        Ok(Marks { repository, snapshots })
+        Marks { repository, snapshots }
     }
 
     /// Leaves out the databases of other clusters, except those of `snapshots`.
@@ -85,9 +96,19 @@ pub(crate) fn warn_if_known(state: &State, info: &SnapshotInfo, warnings: &mut V
     }
 }
 
-/// Warns about what the repository has recorded.
-pub(crate) async fn warn_if_marked(open: &Repository, info: &SnapshotInfo, warnings: &mut Vec<String>) -> Result<()> {
-    match within("the repository", open.has_wrong_rows_in_database(info).boxed()).await {
+/// Warns about what the repository has recorded. Only the database's own cluster knows whether a finding was cleared before its
+/// snapshot was dropped, so in any other cluster the mark counts without the snapshot.
+pub(crate) async fn warn_if_marked(
+    context: &Context,
+    open: &Repository,
+    info: &SnapshotInfo,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let is_marked = match context.meta.view(|state| state.cluster_id == info.cluster_id) {
+        true => within("the repository", open.has_wrong_rows_in_database(info).boxed()).await,
+        false => all_marks(open).await.map(|marks| has_source(&marks, (&info.cluster_id, info.database_id))),
+    };
+    match is_marked {
         Ok(true) => warn(warnings),
         Ok(false) => {}
         Err(error) if error.kind().is_transient() => return Err(error),

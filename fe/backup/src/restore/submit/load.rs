@@ -50,7 +50,7 @@ pub(crate) async fn load<'a>(context: &Context, mut request: RestoreRequest<'a>)
     let loaded = load_from(open.clone(), context, request, &mut findings).boxed().await;
     findings.record(context, &repository, &open).boxed().await?;
     let mut loaded = loaded?;
-    wrong_rows::warn_if_marked(&open, &loaded.info, &mut loaded.request.warnings).await?;
+    wrong_rows::warn_if_marked(context, &open, &loaded.info, &mut loaded.request.warnings).await?;
     if loaded.contents.is_some() {
         // A new leader must not take the standby's tablets for lost.
         context.live_backends().await;
