@@ -416,22 +416,30 @@ async fn after_an_import_retention_obeys_a_mark_whose_info_is_missing() -> Outco
     import_with_a_mark_whose_info_is_lost(|path| std::fs::remove_file(path)).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_recovered_cluster_learns_the_finding_although_its_snapshot_was_dropped_too_early() -> Outcome {
+/// Recovers from `d` after the snapshot with wrong rows was dropped from `repository`.
+async fn recover_after_an_early_drop(repository: &str) -> Outcome {
     let site = Site::small().await?;
     let (db, other) = (forged(&site).await?, site.peer().await?);
+    if repository == "far" {
+        move_far(&db).await?;
+    }
     db.run(KEEP_ONE).await?;
     let right = db.run_schedule().await?;
     db.run("BACKUP GLOBAL SNAPSHOT accounts TO d").await?;
-    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
-    db.wait_for_leases(0).await?;
+    let job = drill(&db, &DRILL.replace("ON d", &format!("ON {repository}"))).await?;
+    assert!(job.get("Status").starts_with("[CORRUPT"));
     let mut first = db.sql();
-    first.run("DROP SNAPSHOT s ON d").await?;
+    eventually("the drill has released the snapshot", TIMEOUT, || async {
+        ensure!(db.files(&format!("../__coffer_repository_{repository}/leases")).is_empty());
+        Ok(())
+    })
+    .await?;
+    first.run(&format!("DROP SNAPSHOT s ON {repository}")).await?;
     let warnings = format!("{:?}", first.table("SHOW WARNINGS").await?);
     other.cluster.sql().run(&db.create_repository).await?;
     for statement in [
         "RESTORE ALL DATABASES FROM d PROPERTIES ('wait' = 'true')",
-        "VERIFY REPOSITORY d PROPERTIES ('wait' = 'true')",
+        &format!("VERIFY REPOSITORY {repository} PROPERTIES ('wait' = 'true')"),
         "RESUME BACKUP SCHEDULE d",
         "RUN BACKUP SCHEDULE d",
         "RUN BACKUP SCHEDULE d",
@@ -440,7 +448,18 @@ async fn a_recovered_cluster_learns_the_finding_although_its_snapshot_was_droppe
     }
     assert!(db.labels_in("d").await?.contains(&right));
     assert!(warnings.contains("No later drill has cleared"), "{warnings}");
+    assert!(restore_warns(&mut other.cluster.sql(), "older").await?);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_cluster_learns_the_finding_although_its_snapshot_was_dropped_too_early() -> Outcome {
+    recover_after_an_early_drop("d").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovered_cluster_learns_from_a_mark_in_another_repository_before_it_deletes_the_mark() -> Outcome {
+    recover_after_an_early_drop("far").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

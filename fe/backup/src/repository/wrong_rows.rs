@@ -89,6 +89,18 @@ impl Marks {
     }
 }
 
+/// Adds to the metadata the findings that a recovery may have lost: those about this cluster and the clusters that it replaces.
+pub(crate) async fn learn_lost(context: &Context, repository: RepositoryId, open: &Repository) -> Result<()> {
+    let state = context.meta.view(State::clone);
+    let predecessors = &state.extensions().predecessors;
+    if state.recovery.epoch() == 0 && predecessors.is_empty() {
+        return Ok(());
+    }
+    let mut marks = Marks::read(&state, repository, open).await?;
+    marks.snapshots.retain(|mark| mark.cluster_id == state.cluster_id || predecessors.contains_key(&mark.cluster_id));
+    marks.remember(context).await.map(drop)
+}
+
 /// Warns about the findings in the metadata.
 pub(crate) fn warn_if_known(state: &State, info: &SnapshotInfo, warnings: &mut Vec<String>) {
     if is_known(state, (&info.cluster_id, info.database_id), &info.label, &info.timestamp) {

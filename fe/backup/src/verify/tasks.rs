@@ -7,6 +7,7 @@ use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::unrecorded;
 use crate::job::verify_state::{Batch, Listing};
 use crate::job_context::{JobContext, gone, unexpected};
+use crate::repository::wrong_rows;
 use crate::verify::{request, result};
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
 use coffer_fe_meta::command::{EvidenceChange, Extension};
@@ -92,6 +93,8 @@ impl Verifying {
         let examiner = BackendExaminer { runner, repaired: &self.repaired, job: &job, unavailable: Mutex::default() };
         let if_stored = runner.context.meta.view(|state| unrecorded::of_stored(state, &job));
         let repository = runner.open(Key::Conclude, job.spec.repository).await?;
+        // The conclusion deletes the marks of snapshots that are gone.
+        wrong_rows::learn_lost(&runner.context, job.spec.repository, &repository).boxed().await?;
         let Conclusion { mut report, databases, was_refused, .. } =
             repository.conclusion(&inventory, suspects, &examiner, stamp).await?;
         crate::log::verified(&runner.context, job.id, &databases).await?;
