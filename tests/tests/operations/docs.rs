@@ -298,7 +298,15 @@ async fn recover_from_the_loss_of(lost: Cluster, s3: &S3) -> Outcome {
     let snapshots = cluster.sql().query("SHOW SNAPSHOT ON safe").await?;
     let global = snapshots.iter().find(|row| row.get("Type") == "GLOBAL").context("no global snapshot")?;
     let recover = recover.replace("hourly__global_20261122T160000Z_5c0ffee5", global.get("Snapshot"));
-    run_script(&cluster, &statements(&recover), TIMESTAMP).await?;
+    let recover = statements(&recover);
+    let resume = recover.iter().position(|(_, statement)| statement.contains("RESUME BACKUP")).context("no RESUME")?;
+    run_script(&cluster, &recover[..resume], TIMESTAMP).await?;
+    // `encryption.md` keeps these keys out of the global snapshots, so step 3 asks for their passphrases.
+    for (name, passphrase) in [("vault", "the new one"), ("fresh", "...")] {
+        let unlock = format!("ALTER REPOSITORY {name} SET PROPERTIES ('encryption.passphrase' = '{passphrase}')");
+        cluster.sql().run(&unlock).await?;
+    }
+    run_script(&cluster, &recover[resume..], TIMESTAMP).await?;
     assert_eq!(cluster.sql().as_user("eve", "x").table(ROWS).await?, rows);
     assert_eq!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?[0].get("State"), "ACTIVE");
     Ok(())
