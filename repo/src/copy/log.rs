@@ -63,8 +63,15 @@ async fn copy(source: &Repository, target: &Repository, name: BatchName, exists:
     match source.batch_bytes(&name).await {
         Ok(None) => Ok(None),
         Ok(Some(bytes)) => {
+            // The next copy skips a batch that has arrived, so only the marker shows that its lock is missing.
+            let locks = target.object_lock.is_some() && target.lock_refusal().is_none();
+            let marker = if locks { target.mark_rewrite(&path).await? } else { None };
             target.put_small(&path, bytes.to_vec()).await?;
-            target.lock_record(&path, Vec::new()).await.map(|()| None)
+            target.lock_record(&path, Vec::new()).await?;
+            if let Some(marker) = marker {
+                target.unmark_rewrite(marker).await?;
+            }
+            Ok(None)
         }
         Err(error) if error.kind() != ErrorKind::Corrupt => Err(error),
         Err(_) if exists => Ok(None),

@@ -22,6 +22,7 @@ use crate::format::layout::SnapshotId;
 use crate::format::record::Link;
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
+use crate::repository::objects::unless_transient;
 use archive::Archives;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
@@ -68,7 +69,7 @@ impl<'a> Copier<'a> {
                 copied.map(|entry| SnapshotId::new(&entry.label, &entry.timestamp)).collect::<Result<_>>()?;
             report.archive = self.archives().estimate(&expected).boxed().await?;
         }
-        self.conclude(report).await
+        self.conclude(report, false).await
     }
 
     /// Copies, renews the leases, and waits for deletions in the target that are in the way. The caller releases the
@@ -143,7 +144,7 @@ impl<'a> Copier<'a> {
             )
         };
         report.warnings.extend(self.target.lock_refusal().map(unlocked));
-        self.conclude(report).await
+        self.conclude(report, true).await
     }
 
     /// The snapshots to copy, newest first, and a report of those that cannot be found.
@@ -184,7 +185,7 @@ impl<'a> Copier<'a> {
     }
 
     async fn copy(self, mut queue: Queue, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
-        let (Copier { source, target, .. }, mut entries) = (self, Vec::new());
+        let (Copier { source, target, .. }, mut entries, mut used_jobs) = (self, Vec::new(), None);
         leases.inherit(target).boxed().await?;
         while !queue.is_empty() {
             let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).map(|(id, _)| id.clone()).collect();
@@ -197,7 +198,14 @@ impl<'a> Copier<'a> {
             round.compare(&mut BTreeSet::new(), self.is_scheduled).boxed().await?;
             round.refuse_announced().boxed().await?;
             round.plan_locks(&leases.target_path(target)).boxed().await?;
-            round.transfer(mover).boxed().await?;
+            // This lists all snapshots of the target, which a schedule's ordinary copy must not do.
+            if used_jobs.is_none()
+                && target.object_lock.is_some()
+                && (!self.is_scheduled || round.wants_packs_of_bases())
+            {
+                used_jobs = Some(unless_transient(target.used_jobs().boxed().await)?.unwrap_or_default());
+            }
+            round.transfer(mover, used_jobs.as_ref()).boxed().await?;
             round.commit().boxed().await?;
             leases.note_finished(round.snapshots()).await;
             entries.extend(round.into_entries());
@@ -248,7 +256,7 @@ impl<'a> Copier<'a> {
         Ok(refused)
     }
 
-    async fn conclude(self, mut report: Report) -> Result<Report> {
+    async fn conclude(self, mut report: Report, may_write: bool) -> Result<Report> {
         let mut warn = |is_due: bool, text: &str| report.warnings.extend(is_due.then(|| text.to_owned()));
         warn(
             self.source.is_encrypted() && !self.target.is_encrypted(),
@@ -282,6 +290,11 @@ impl<'a> Copier<'a> {
             );
             report.entries.retain(|entry| !entry.failed_with(ErrorKind::NotFound));
         }
+        let missing = self.target.finish_rewrites(&health, may_write).boxed().await?;
+        report.missing_lock = missing.refused.first_key_value().map(|(path, error)| {
+            Error::new(error.kind(), format!("'{path}' lacks its Object Lock in the target: {error}"))
+        });
+        report.warnings.extend(report.missing_lock.iter().map(Error::to_string).chain(missing.warning));
         Ok(report)
     }
 }

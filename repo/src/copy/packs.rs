@@ -24,6 +24,9 @@ pub struct PackCopy {
     /// The target has it under a governance lock, and needs a new version that can be locked in compliance mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) needs_new_version: bool,
+    /// A snapshot or archive record in the target may use it already, so its lock must not wait for this copy's commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_in_use: bool,
 }
 
 /// The packs that are damaged in the source, each with its problem.
@@ -93,7 +96,8 @@ impl LocalMover {
             Err(error) => return self.damage(error).await,
         };
         let options = PutOptions { create_new: true, length_hint: Some(pack.contents.bytes) };
-        let sent = self.target.put_as(path, body, options, pack.is_metadata, || failure.get()).await;
+        let write = self.target.put_as(path, body, options, pack.is_metadata, || failure.get()).boxed();
+        let sent = if pack.is_in_use { self.target.rewrite(path, write).await } else { write.await };
         match failure.get() {
             Some(error) => self.damage(error).await,
             None => sent.map(|()| None),

@@ -13,6 +13,8 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The archive of continuous backups, which only the copy of a whole repository brings.
     pub archive: ArchiveEntry,
+    /// Why a rewritten object in the target cannot be locked. `warnings` has it too.
+    pub(super) missing_lock: Option<Error>,
 }
 
 /// The result for the archive.
@@ -97,11 +99,13 @@ impl Entry {
 }
 
 impl Report {
-    /// One error for all snapshots that were not copied. Damage comes first. Otherwise the archive's error.
+    /// One error for all snapshots that were not copied. Damage comes first. Otherwise the archive's error, or a missing lock.
     pub fn error(&self) -> Option<Error> {
         let of_archive =
             |error: &Error| Error::new(error.kind(), format!("part of the archive was not copied: {error}"));
-        self.snapshot_error().or_else(|| self.archive.error.as_ref().map(of_archive))
+        self.snapshot_error()
+            .or_else(|| self.archive.error.as_ref().map(of_archive))
+            .or_else(|| self.missing_lock.clone())
     }
 
     fn snapshot_error(&self) -> Option<Error> {

@@ -88,8 +88,11 @@ impl<'a> Round<'a> {
 
     /// The jobs that wrote the snapshots and their packs.
     pub(super) fn prefixes(&self) -> BTreeSet<PackPrefix> {
-        let own = self.members.iter().filter_map(|(snapshot, _)| snapshot.info.pack_prefix.parse().ok());
-        own.chain(self.references.jobs()).collect()
+        self.own_prefixes().chain(self.references.jobs()).collect()
+    }
+
+    fn own_prefixes(&self) -> impl Iterator<Item = PackPrefix> {
+        self.members.iter().filter_map(|(snapshot, _)| snapshot.info.pack_prefix.parse().ok())
     }
 
     pub(super) fn into_entries(self) -> Vec<Entry> {
@@ -231,7 +234,14 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    pub(super) async fn transfer(&mut self, mover: &dyn Mover) -> Result<()> {
+    /// Whether a pack to move belongs to none of the round's snapshots. The target then never had a base, or has lost a pack.
+    pub(super) fn wants_packs_of_bases(&self) -> bool {
+        let own = BTreeSet::from_iter(self.own_prefixes());
+        self.wanted.keys().any(|pack| !own.contains(&pack.prefix()))
+    }
+
+    /// `used_jobs` are jobs whose packs other snapshots in the target use.
+    pub(super) async fn transfer(&mut self, mover: &dyn Mover, used_jobs: Option<&BTreeSet<PackPrefix>>) -> Result<()> {
         let (mut left, mut damaged) = (self.wanted.keys().copied().collect::<BTreeSet<_>>(), BTreeMap::new());
         while !left.is_empty() {
             let users =
@@ -242,7 +252,13 @@ impl<'a> Round<'a> {
                 left.remove(&contents.id);
                 let (bytes, is_metadata) = (self.wanted[&contents.id], self.references.packs[&contents.id].is_metadata);
                 let needs_new_version = self.weakly_locked.contains(&contents.id);
-                packs.push(PackCopy { contents: PackContents { bytes, ..contents }, is_metadata, needs_new_version });
+                let is_in_use = used_jobs.is_some_and(|jobs| jobs.contains(&contents.id.prefix()))
+                    || self
+                        .members
+                        .iter()
+                        .any(|(one, _)| one.is_present && one.references.packs.contains_key(&contents.id));
+                let contents = PackContents { bytes, ..contents };
+                packs.push(PackCopy { contents, is_metadata, needs_new_version, is_in_use });
             }
             if packs.is_empty() {
                 return Err(Error::bug("the manifests do not name the packs to copy"));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes};
 use futures::{FutureExt, StreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The packs of this many records move together, or of fewer once they have this many files.
 const BATCH_RECORDS: usize = 256;
@@ -48,6 +48,8 @@ pub(super) struct SegmentCopy<'a> {
     stored: Packs,
     /// The records before this one are intact and locked in the target, but their packs may be missing.
     intact_before: u64,
+    /// The records that the target had when the copy resumed.
+    present: BTreeSet<u64>,
 }
 
 impl<'a> SegmentCopy<'a> {
@@ -60,6 +62,7 @@ impl<'a> SegmentCopy<'a> {
             reached: Some(reached),
             stored: Packs::new(),
             intact_before: 0,
+            present: BTreeSet::new(),
         }
     }
 
@@ -89,9 +92,10 @@ impl<'a> SegmentCopy<'a> {
                  REPOSITORY on the target, and copy again",
             ));
         }
-        let mut copy = SegmentCopy { source, target, id, reached: known, stored: Packs::new(), intact_before: 0 };
-        let numbers = target.record_numbers(id).await?;
-        let Some(last) = (0..).take_while(|number| numbers.contains(number)).last() else { return Ok(copy) };
+        let present = target.record_numbers(id).await?;
+        let mut copy =
+            SegmentCopy { source, target, id, reached: known, stored: Packs::new(), intact_before: 0, present };
+        let Some(last) = (0..).take_while(|number| copy.present.contains(number)).last() else { return Ok(copy) };
         let packs = |repository: &'a Repository| repository.packs_in(vec![repository.layout.segment_packs(id)]);
         let (offered, stored, damage) = futures::try_join!(packs(source), packs(target), target.segment_damage(id))?;
         let has_lock =
@@ -164,14 +168,19 @@ impl<'a> SegmentCopy<'a> {
         Ok(())
     }
 
+    /// Whether the target has this record or a later one. Another attempt may then resume after it.
+    fn was_copied(&self, read: &Read) -> bool {
+        self.present.last() >= Some(&read.link.number)
+    }
+
     async fn missing_packs(&self, batch: &[Read]) -> Result<Vec<PackCopy>> {
-        let (source, mut wanted) = (self.source, BTreeMap::<PackId, Vec<BlobEntry>>::new());
+        let (source, mut wanted) = (self.source, BTreeMap::<PackId, (bool, Vec<BlobEntry>)>::new());
         for read in batch {
             for (pack, blob) in read.blobs()?.into_iter().filter(|(pack, _)| !self.stored.contains_key(pack)) {
-                wanted.entry(pack).or_default().push(blob);
+                wanted.entry(pack).or_insert((self.was_copied(read), Vec::new())).1.push(blob);
             }
         }
-        let describe = |(id, mut blobs): (PackId, Vec<BlobEntry>)| {
+        let describe = |(id, (is_in_use, mut blobs)): (PackId, (bool, Vec<BlobEntry>))| {
             async move {
                 blobs.sort_by_key(|blob| blob.offset);
                 blobs.dedup_by_key(|blob| blob.offset);
@@ -180,6 +189,7 @@ impl<'a> SegmentCopy<'a> {
                     contents: PackContents { id, bytes, blobs },
                     is_metadata: false,
                     needs_new_version: false,
+                    is_in_use,
                 })
             }
             .boxed()
@@ -193,13 +203,16 @@ impl<'a> SegmentCopy<'a> {
         let path = target.layout.record(self.id, number);
         target.mark_renames(&read.record).await?;
         let options = PutOptions { create_new: true, length_hint: Some(read.bytes.len() as u64) };
-        match target.put(&path, from_bytes(read.bytes.clone()), options, || None).await {
+        let put = target.put(&path, from_bytes(read.bytes.clone()), options, || None).boxed();
+        let was_lost = self.was_copied(read) && !self.present.contains(&number);
+        let written = if was_lost { target.rewrite(&path, put).await } else { put.await };
+        match written {
             Err(error) if error.kind() == ErrorKind::Conflict => Err(Error::unavailable(error.message())),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 match unless_outage(target.read_record(self.id, number).await)? {
                     Ok((_, link)) if link == read.link => Ok(false),
                     Err(error) if error.kind() == ErrorKind::Corrupt => {
-                        target.put_small(&path, read.bytes.to_vec()).await.map(|()| true)
+                        target.rewrite(&path, target.put_small(&path, read.bytes.to_vec()).boxed()).await.map(|()| true)
                     }
                     Ok(_) => Err(diverged()),
                     Err(error) => Err(Error::unavailable(error.message())),

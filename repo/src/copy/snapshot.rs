@@ -15,6 +15,7 @@ use bytes::Bytes;
 use coffer_stdx::secret::is_secret_key;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{ByteStream, PutOptions};
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde_json::Value;
 
@@ -170,7 +171,13 @@ impl Snapshot {
         if self.is_reusable(target, &object).await? {
             return Ok(());
         }
-        target.put_small(&target.layout.path_of(&self.id, &object), bytes.to_vec()).await
+        let path = target.layout.path_of(&self.id, &object);
+        self.write(target, &path, target.put_small(&path, bytes.to_vec()).boxed()).await
+    }
+
+    /// The objects of a new snapshot are locked when it is published.
+    async fn write(&self, target: &Repository, path: &str, put: BoxFuture<'_, Result<()>>) -> Result<()> {
+        if self.is_present { target.rewrite(path, put).await } else { put.await }
     }
 
     async fn copy_object(&self, source: &Repository, target: &Repository, name: String, bytes: u64) -> Result<()> {
@@ -181,7 +188,8 @@ impl Snapshot {
         let body = source.store.get(&source.layout.path_of(&self.id, &object), None).await?;
         let (body, failure) = Failure::watch(checked(body, object.checksum));
         let options = PutOptions { create_new: false, length_hint: Some(bytes) };
-        target.put(&target.layout.path_of(&self.id, &object), body, options, || failure.get()).await
+        let path = target.layout.path_of(&self.id, &object);
+        self.write(target, &path, target.put(&path, body, options, || failure.get()).boxed()).await
     }
 
     async fn is_reusable(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {

@@ -9,7 +9,7 @@ use crate::repository::objects::{if_present, unless_transient};
 use crate::repository::{ObjectLock, Repository};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
-use coffer_store::lock::{LockMode, LockSupport};
+use coffer_store::lock::LockMode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -181,10 +181,8 @@ impl Repository {
             Policy::Missing | Policy::Unreadable if self.object_lock.is_some() => check.adopted = self.object_lock,
             Policy::Missing if !is_thorough => {}
             Policy::Missing | Policy::Unreadable => {
-                let is_hidden =
-                    async || Ok(self.lock_support_of(&self.layout.lock_probe()).await? == Some(LockSupport::Hidden));
                 let is_locked = unless_transient(self.lacks_lock_settings().await)?.unwrap_or(false)
-                    || stored == Policy::Unreadable && unless_transient(is_hidden().await)?.unwrap_or(true);
+                    || stored == Policy::Unreadable && unless_transient(self.hides_locks().await)?.unwrap_or(true);
                 check.shortfall = is_locked.then(|| "it uses Object Lock, but has no readable policy".to_owned());
             }
         }
@@ -219,10 +217,7 @@ impl Repository {
         }
         let running = self.running_lock(0).await?;
         // A handle that has adopted nothing has searched before, and only a new lock can change the result.
-        if running.is_none()
-            && self.lock_refusal.is_some()
-            && self.lock_support_of(&self.layout.lock_probe()).await? != Some(LockSupport::Hidden)
-        {
+        if running.is_none() && self.lock_refusal.is_some() && !self.hides_locks().await? {
             return Ok(None);
         }
         let mut existing = self.recent_locks(&|lock| policy.confirmed_by(lock) == policy).await?;

@@ -25,6 +25,11 @@ use std::collections::BTreeSet;
 /// How many of the newest snapshots are searched for an earlier lock.
 const MAX_INFOS_TRIED: usize = 32;
 
+/// Whether it is too late to set this retention: S3 refuses a date in the past.
+pub(super) fn is_ending(retention: Retention, now_ms: u64) -> bool {
+    retention.until_ms <= now_ms + 2_000
+}
+
 fn weaker_lock_error(path: &str) -> Error {
     Error::invalid(format!(
         "cannot lock '{path}' in compliance mode: it has a governance lock that the service does not change. Remove the \
@@ -111,8 +116,13 @@ impl Repository {
         Ok(aware)
     }
 
+    /// Whether the repository uses Object Lock, and these credentials cannot see its locks.
+    pub(super) async fn hides_locks(&self) -> Result<bool> {
+        Ok(self.lock_support_of(&self.layout.lock_probe()).await? == Some(LockSupport::Hidden))
+    }
+
     /// Reads the lock support at `path`; `None` if the object does not exist.
-    pub(super) async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
+    async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
         match if_present(self.store.lock_support(path).await) {
             // An older broker cannot report lock support. If the repository uses Object Lock but shows no lock, assume
             // that locks are hidden.
@@ -256,8 +266,7 @@ impl Repository {
     pub(super) async fn recent_locks(&self, suffices: &(dyn Fn(ObjectLock) -> bool + Sync)) -> Result<Vec<ObjectLock>> {
         let mut found = Vec::new();
         if self.lock_state(&self.layout.repo_info()).await?.retention.is_none() {
-            let probe = self.layout.lock_probe();
-            if self.lock_support_of(&probe).await? == Some(LockSupport::Hidden) {
+            if self.hides_locks().await? {
                 return Err(Error::denied("it uses S3 Object Lock, and these credentials lack s3:GetObjectRetention"));
             }
             return Ok(found);
@@ -356,15 +365,15 @@ impl Repository {
         Ok(concurrently(packs, check).await?.into_iter().flatten().collect())
     }
 
-    /// Locks an object written outside a backup, such as a repaired pack, for as long as the newest snapshot is locked.
+    /// Locks an object written outside a backup, such as a key object, for as long as the newest snapshot is locked.
     pub(crate) async fn lock_like_newest(&self, path: &str) -> Result<()> {
         let Some(retention) = self.lock_state(&self.layout.repo_info()).await?.retention else { return Ok(()) };
         self.lock_unless_ending(path, retention).await
     }
 
-    /// Locks an object that was just written, unless the retention is about to end: S3 refuses a date in the past.
+    /// Locks an object that was just written, unless the retention is about to end.
     pub(super) async fn lock_unless_ending(&self, path: &str, retention: Retention) -> Result<()> {
-        if retention.until_ms <= self.store.stat(path).await?.modified_ms + 2_000 {
+        if is_ending(retention, self.store.stat(path).await?.modified_ms) {
             return Ok(());
         }
         self.store.lock(path, retention).await.context(|| format!("lock '{path}'"))

@@ -28,6 +28,8 @@ pub(crate) const LEFT_UNLOCKED: &str =
 
 /// How the names of the markers of `protect::unconfirmed` begin.
 pub(crate) const UNCONFIRMED_PREFIX: &str = "unconfirmed.";
+/// The same for `protect::rewrite`.
+pub(crate) const REWRITE_PREFIX: &str = "rewrite.";
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 const MAX_RECORDED_PACKS: usize = 100_000;
 /// Maximum read attempts when a concurrent writer replaces the records.
@@ -50,6 +52,8 @@ pub(crate) struct Health {
     pub(crate) corrupt: BTreeSet<Checksum>,
     /// The path and time of each marker of an unconfirmed copy.
     pub(crate) unconfirmed: BTreeMap<String, u64>,
+    /// The path and time of each marker of a rewritten object.
+    pub(crate) rewrites: Vec<(String, u64)>,
     /// The markers that the next write deletes.
     pub(crate) settled: Vec<String>,
     /// The damage that markers led to. It is not stored, because a running copy may be about to end it.
@@ -155,15 +159,16 @@ impl Repository {
     }
 
     async fn read_health(&self, wanted: Wanted<'_>) -> Result<Health> {
-        let (mut listed, mut unconfirmed) = (Vec::new(), BTreeMap::new());
+        let (mut listed, mut unconfirmed, mut rewrites) = (Vec::new(), BTreeMap::new(), Vec::new());
         for object in self.list_small(&self.layout.health_records()).await? {
-            if object.path.contains(UNCONFIRMED_PREFIX) {
-                unconfirmed.insert(object.path.clone(), object.modified_ms);
+            let name = object.path.rsplit('/').next().unwrap_or_default();
+            if name.starts_with(UNCONFIRMED_PREFIX) {
+                unconfirmed.insert(object.path, object.modified_ms);
+            } else if name.starts_with(REWRITE_PREFIX) {
+                rewrites.push((object.path, object.modified_ms));
+            } else if let Some(name) = name.parse::<Checksum>().ok().filter(|_| object.bytes <= MAX_RECORD_BYTES) {
+                listed.push((name, Stat::from(&object), object.path));
             }
-            let name = object.path.rsplit('/').next().and_then(|name| name.parse::<Checksum>().ok());
-            listed.extend(
-                name.filter(|_| object.bytes <= MAX_RECORD_BYTES).map(|name| (name, Stat::from(&object), object.path)),
-            );
         }
         let cache = self.summary_cache.as_ref();
         let known =
@@ -189,7 +194,7 @@ impl Repository {
         let found = BTreeMap::from_iter(concurrently(listed, read).await?.into_iter().flatten());
         cache.inspect(|cache| cache.record_health(found.values().flatten().cloned().collect()));
         let records = found.into_iter().map(|(name, one)| (name, one.map(|one| one.record))).collect();
-        Ok(Health { unconfirmed, ..Health::of(records, wanted) })
+        Ok(Health { unconfirmed, rewrites, ..Health::of(records, wanted) })
     }
 
     async fn read_health_record(&self, path: &str, name: Checksum) -> Result<HealthRecord> {

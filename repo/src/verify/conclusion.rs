@@ -5,13 +5,13 @@ use super::impact::Impact;
 use super::inventory::Inventory;
 use super::metadata::Source;
 use super::references::{DatabaseUse, Window};
-use super::report::{MAX_FINDINGS, NOT_STORED, Report};
+use super::report::{Finding, MAX_FINDINGS, NOT_STORED, Report};
 use super::request::{Selection, Verified};
 use super::wrong_rows;
 use crate::format::health::PackDamage;
 use crate::format::layout::{PackId, SnapshotId};
 use crate::format::pack::HEADER_BYTES;
-use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, UNLOCKED};
+use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, UNLOCKED, Wanted};
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
@@ -147,6 +147,11 @@ impl Repository {
         let archive = self.conclude_archive(inventory, &archived, examiner, stamp.is_some(), &mut report);
         let (is_unstored, damaged) = Box::pin(archive).await?;
         let (was_refused, databases) = (was_refused || is_unstored, databases(inventory, &health, &damaged));
+        if !archived.is_empty() || !inventory.archive.doubtful.is_empty() {
+            // The examiner may have rewritten packs of the archive.
+            health = self.stored_health(Wanted::Only(&BTreeSet::new())).await?;
+        }
+        self.conclude_rewrites(&health, stamp.is_some(), &mut report).boxed().await?;
         if let Some(baseline) = inventory.baseline.as_ref().filter(|_| stamp.is_some()) {
             self.keep_baseline(baseline, was_refused && report.damaged_objects > 0).boxed().await;
         }
@@ -156,6 +161,19 @@ impl Repository {
             }
             _ => Ok(Conclusion { report, was_refused, databases }),
         }
+    }
+
+    /// Locks the objects that repairs have left without a lock, and adds those that still lack one to `report`.
+    async fn conclude_rewrites(&self, health: &Health, may_write: bool, report: &mut Report) -> Result<()> {
+        let missing = self.finish_rewrites(health, may_write).await?;
+        report.warnings.extend(missing.warning);
+        for (object, error) in missing.refused {
+            (report.damaged_objects, report.damaged_snapshots) =
+                (report.damaged_objects + 1, report.damaged_snapshots.max(1));
+            report.findings.push(Finding { object, problem: error.message().to_owned(), ..Finding::default() });
+        }
+        report.findings.truncate(MAX_FINDINGS);
+        Ok(())
     }
 
     /// The snapshots of `inventory` that are gone.

@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::hdfs::is_missing_block;
 use coffer_store::{ByteStream, PutOptions};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -33,6 +33,7 @@ struct Segment {
 impl Repository {
     /// Replaces the lost blobs of a pack with local files, and writes a new trailer. `sources` lists candidates by hash, and
     /// `spool` is an empty temporary file. Returns false, and writes nothing, if that would not improve the pack.
+    /// If the storage refuses to lock the new pack, [`Repository::conclusion`] reports that.
     pub async fn rebuild_pack(
         &self,
         pack: &PackContents,
@@ -71,11 +72,11 @@ impl Repository {
         // If the pack was missing, do not overwrite one that has reappeared, for example after a remount.
         let options = PutOptions { create_new: old_bytes.is_none(), length_hint: Some(bytes) };
         self.check_there().await?;
-        match has_mirror {
-            true => self.store.put_metadata(&path, body_of(spool), options).await?,
-            false => self.store.put(&path, body_of(spool), options).await?,
+        let write = match has_mirror {
+            true => self.store.put_metadata(&path, body_of(spool), options),
+            false => self.store.put(&path, body_of(spool), options),
         };
-        self.lock_like_newest(&path).await?;
+        self.rewrite(&path, write.map_ok(drop).boxed()).await?;
         Ok(true)
     }
 

@@ -3,4 +3,5 @@
 mod bucket;
 mod copies;
 mod keys;
+mod rewrites;
 mod withdrawal;

@@ -52,7 +52,7 @@ impl Model {
         };
         let record = path.contains("/records/").then(|| format::record(&content)).transpose()?;
         let info = path.contains("/__info_").then(|| self.read_info(repository, path, &content)).transpose()?;
-        if path.starts_with("verification/") && !path.contains("/unconfirmed.") {
+        if path.starts_with("verification/") && !path.contains("/unconfirmed.") && !path.contains("/rewrite.") {
             for label in format::verified(&content)? {
                 self.verified_ms.entry((repository, label)).or_insert(at_ms);
             }

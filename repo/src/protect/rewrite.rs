@@ -1,0 +1,172 @@
+//! Keeps Object Lock on an object that is written again, such as a repaired pack.
+//!
+//! A new version has no lock, and its writer may be killed before it sets one. The writer therefore stores a marker first,
+//! and deletes it after locking. Every copy and verification locks the objects of the markers that it finds.
+
+use super::object_lock::is_ending;
+use crate::FORMAT_VERSION;
+use crate::format::info::{parse_json, to_json_within};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::read::health::{Health, REWRITE_PREFIX};
+use crate::repository::Repository;
+use crate::repository::objects::{concurrently, if_present, unless_transient};
+use coffer_stdx::error::Context;
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, Result};
+use coffer_store::lock::{LockMode, Retention};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const MAX_MARKER_BYTES: u64 = 4 << 10;
+/// Other jobs leave a marker for this long, because its writer may still be uploading.
+const MAX_WRITE_MS: u64 = 86_400_000;
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    format: u32,
+    /// The path below the repository's root.
+    object: String,
+    /// A lock that lasts until this time is enough.
+    until_ms: u64,
+}
+
+/// The rewritten objects that may still lack their lock.
+#[derive(Default)]
+pub(crate) struct MissingLocks {
+    /// The objects that this handle had to lock and could not, by path. They fail its job.
+    pub(crate) refused: BTreeMap<String, Error>,
+    /// Describes one of the others.
+    pub(crate) warning: Option<String>,
+}
+
+impl Repository {
+    /// Runs `write`, which replaces a damaged or lost object, and locks the new version. If the storage refuses the lock, the
+    /// marker stays, and [`Repository::finish_rewrites`] reports it.
+    pub(crate) async fn rewrite(&self, path: &str, write: BoxFuture<'_, Result<()>>) -> Result<()> {
+        let Some(marker) = self.mark_rewrite(path).await? else { return write.await };
+        write.await?;
+        // A backup may have extended the old version's lock during the write.
+        match self.required_lock(path).await? {
+            Some(lock) if unless_transient(self.lock_unless_ending(path, lock).await)?.is_ok() => {
+                self.unmark_rewrite(marker).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Stores a marker and returns its path, unless the object needs no lock.
+    pub(crate) async fn mark_rewrite(&self, path: &str) -> Result<Option<String>> {
+        let until_ms = match self.required_lock(path).await? {
+            Some(lock) => lock.until_ms,
+            None if self.hides_locks().await? => u64::MAX,
+            None => return Ok(None),
+        };
+        let content = Marker { format: FORMAT_VERSION, object: self.layout.below_root(path).to_owned(), until_ms };
+        let marker = format!("{}/{REWRITE_PREFIX}{}", self.layout.health_records(), PackPrefix::random());
+        self.put_small(&marker, to_json_within(&content, MAX_MARKER_BYTES, "a marker")?).await?;
+        Ok(Some(marker))
+    }
+
+    /// A marker that cannot be deleted does no harm.
+    pub(crate) async fn unmark_rewrite(&self, marker: String) -> Result<()> {
+        unless_transient(self.delete(marker, false).await).map(drop)
+    }
+
+    /// A snapshot's own objects are locked like the snapshot. All others may be shared, and are locked like the newest one.
+    async fn required_lock(&self, path: &str) -> Result<Option<Retention>> {
+        let Some(mut lock) = self.lock_state(&self.layout.repo_info()).await?.retention else { return Ok(None) };
+        if let Some((label, object)) = self.layout.parse_snapshot_object(path) {
+            let id = SnapshotId::new(label, &object.timestamp)?;
+            let kind = if object.kind == ObjectKind::Info { ObjectKind::Meta } else { ObjectKind::Info };
+            let Some(other) = self.objects_of(&id).await?.into_iter().find(|one| one.kind == kind) else {
+                return Ok(None);
+            };
+            let Some(own) = self.lock_state(&self.layout.path_of(&id, &other)).await?.retention else {
+                return Ok(None);
+            };
+            lock = own;
+        }
+        // Some services never change the mode of a lock.
+        Ok(Some(if self.wants_compliance() { Retention { mode: LockMode::Compliance, ..lock } } else { lock }))
+    }
+
+    /// Locks the objects of the markers that `health` lists. Without `may_write`, it only checks them.
+    pub(crate) async fn finish_rewrites(&self, health: &Health, may_write: bool) -> Result<MissingLocks> {
+        let mut missing = MissingLocks::default();
+        if health.rewrites.is_empty() {
+            return Ok(missing);
+        }
+        if self.hides_locks().await? {
+            missing.warning = Some(
+                "Repaired objects may lack their Object Lock, because these credentials cannot see locks. Grant them the \
+                 permissions for Object Lock, and run VERIFY REPOSITORY"
+                    .to_owned(),
+            );
+            return Ok(missing);
+        }
+        let probed = if may_write { unless_transient(self.probe_clock().await)?.ok() } else { None };
+        let now_ms = probed.filter(|ms| *ms > 0).unwrap_or_else(now_ms);
+        let finish = |(marker, written_ms): (String, u64)| {
+            async move {
+                let found = self.finish_rewrite(&marker, now_ms, may_write).await?;
+                if may_write
+                    && found.refused.is_empty()
+                    && found.warning.is_none()
+                    && now_ms > written_ms + MAX_WRITE_MS
+                {
+                    self.unmark_rewrite(marker).await?;
+                }
+                Ok(found)
+            }
+            .boxed()
+        };
+        for found in concurrently(health.rewrites.clone(), finish).await? {
+            missing.refused.extend(found.refused);
+            missing.warning = missing.warning.or(found.warning);
+        }
+        Ok(missing)
+    }
+
+    async fn finish_rewrite(&self, marker: &str, now_ms: u64, may_write: bool) -> Result<MissingLocks> {
+        let warn = |text| Ok(MissingLocks { warning: Some(text), ..MissingLocks::default() });
+        let (path, lock) = match unless_transient(if_present(self.missing_lock(marker, now_ms).await))? {
+            Ok(Some(Some(missing))) => missing,
+            Ok(_) => return Ok(MissingLocks::default()),
+            Err(error) => {
+                return warn(format!(
+                    "Cannot check the Object Lock of a repaired object: {error}. If '{marker}' is damaged, take a new full \
+                     backup and delete that marker"
+                ));
+            }
+        };
+        if !may_write {
+            return warn(format!(
+                "'{path}' lacks its Object Lock, because the job that wrote it has not set that yet. Run VERIFY REPOSITORY \
+                 on a writable attachment to lock it"
+            ));
+        }
+        let locked =
+            if_present(self.store.lock(&path, lock).await).context(|| "the storage refuses to lock its new version");
+        let Err(error) = unless_transient(locked)? else { return Ok(MissingLocks::default()) };
+        let error = Error::new(error.kind(), format!("{error}. Allow locking, and run VERIFY REPOSITORY"));
+        match self.unless_adopted::<()>(Err(error.clone())) {
+            Ok(()) => warn(format!("'{path}' lacks its Object Lock: {error}")),
+            Err(error) => Ok(MissingLocks { refused: [(path, error)].into(), warning: None }),
+        }
+    }
+
+    /// The path of a marker's object and the lock that it lacks, if any.
+    async fn missing_lock(&self, marker: &str, now_ms: u64) -> Result<Option<(String, Retention)>> {
+        let Marker { object, until_ms, .. } =
+            parse_json(&self.read_small(marker, MAX_MARKER_BYTES).await?, marker, FORMAT_VERSION)?;
+        let path = format!("{}/{object}", self.layout.root());
+        let Some(lock) = self.required_lock(&path).await?.filter(|lock| !is_ending(*lock, now_ms)) else {
+            return Ok(None);
+        };
+        let is_missing =
+            self.exists(&path).await? && self.locked_until(&path).await? < Some(until_ms.min(lock.until_ms));
+        Ok(is_missing.then_some((path, lock)))
+    }
+}
