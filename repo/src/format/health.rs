@@ -142,6 +142,11 @@ impl WrongRows {
         WrongRows { id, identity, problem }
     }
 
+    /// The mark that repositories store for this finding.
+    pub fn mark(&self) -> Option<Mark> {
+        Mark::parse(&self.id, &self.problem)
+    }
+
     /// Tells a snapshot's copies from other snapshots with the same label and timestamp.
     pub fn identity_of(info: &SnapshotInfo) -> String {
         format!("{}/{}", info.pack_prefix, info.meta.name)

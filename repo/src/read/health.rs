@@ -50,6 +50,8 @@ pub(crate) struct Health {
     sources: BTreeSet<Checksum>,
     /// The corrupt records. They are not deleted, because they show that earlier findings may have been lost.
     pub(crate) corrupt: BTreeSet<Checksum>,
+    /// Why a current record, corrupt or not, could not be read.
+    pub(crate) unreadable: Option<Error>,
     /// The path and time of each marker of an unconfirmed copy.
     pub(crate) unconfirmed: BTreeMap<String, u64>,
     /// The path and time of each marker of a rewritten object.
@@ -85,14 +87,18 @@ impl Health {
         self.sources.append(&mut self.corrupt);
     }
 
-    /// Merges the stored records. `None` stands for a corrupt record.
-    fn of(records: BTreeMap<Checksum, Option<Arc<HealthRecord>>>, wanted: Wanted<'_>) -> Health {
+    /// Merges the stored records.
+    fn of(records: BTreeMap<Checksum, Result<Arc<HealthRecord>>>, wanted: Wanted<'_>) -> Health {
         let replaced: BTreeSet<Checksum> =
             records.values().flatten().flat_map(|record| record.replaces.iter().copied()).collect();
-        let (sources, corrupt) = records.keys().partition(|name| records[*name].is_some() || replaced.contains(*name));
+        let may_replace =
+            |name: &&Checksum| !records[*name].as_ref().is_err_and(|error| error.kind() != ErrorKind::Corrupt);
+        let (sources, corrupt) =
+            records.keys().filter(may_replace).partition(|name| records[*name].is_ok() || replaced.contains(*name));
         let mut health = Health { sources, corrupt, ..Health::default() };
         let current = records.into_iter().filter(|(name, _)| !replaced.contains(name));
-        for record in current.filter_map(|(_, record)| record) {
+        for (_, record) in current {
+            let Ok(record) = record.map_err(|error| health.unreadable = Some(error)) else { continue };
             health.packs.extend(record.packs.iter().map(|damage| (damage.pack, damage.clone())));
             let mark = |entry: &SnapshotEntry| Mark::parse(&entry.snapshot, &entry.health.wrong_rows()?);
             health.marks.extend(record.snapshots.iter().filter_map(mark).map(|mark| (mark.id.clone(), mark)));
@@ -166,7 +172,7 @@ impl Repository {
                 unconfirmed.insert(object.path, object.modified_ms);
             } else if name.starts_with(REWRITE_PREFIX) {
                 rewrites.push((object.path, object.modified_ms));
-            } else if let Some(name) = name.parse::<Checksum>().ok().filter(|_| object.bytes <= MAX_RECORD_BYTES) {
+            } else if let Ok(name) = name.parse::<Checksum>() {
                 listed.push((name, Stat::from(&object), object.path));
             }
         }
@@ -176,22 +182,25 @@ impl Repository {
         let read = |(name, stat, path): (Checksum, Stat, String)| {
             async move {
                 if let Some(found) = known.iter().find(|one| (one.name, one.stat) == (name, stat)) {
-                    return Ok(Some((name, Some(found.clone()))));
+                    return Ok((name, Ok(found.clone())));
+                }
+                if stat.bytes > MAX_RECORD_BYTES {
+                    return Ok((name, Err(Error::corrupt(format!("'{path}' is too large for verification results")))));
                 }
                 let read_ms = coffer_stdx::time::now_ms();
                 match self.read_health_record(&path, name).await {
-                    Ok(record) => Ok(Some((name, Some(KnownHealth { name, stat, read_ms, record: Arc::new(record) })))),
+                    Ok(record) => Ok((name, Ok(KnownHealth { name, stat, read_ms, record: Arc::new(record) }))),
                     Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => Err(error),
                     // An unreadable record must not block backups. The next verification reports it.
                     Err(error) => {
                         tracing::warn!(%error, "ignoring unreadable verification results");
-                        Ok((error.kind() == ErrorKind::Corrupt).then_some((name, None)))
+                        Ok((name, Err(error)))
                     }
                 }
             }
             .boxed()
         };
-        let found = BTreeMap::from_iter(concurrently(listed, read).await?.into_iter().flatten());
+        let found = BTreeMap::from_iter(concurrently(listed, read).await?);
         cache.inspect(|cache| cache.record_health(found.values().flatten().cloned().collect()));
         let records = found.into_iter().map(|(name, one)| (name, one.map(|one| one.record))).collect();
         Ok(Health { unconfirmed, rewrites, ..Health::of(records, wanted) })
@@ -241,10 +250,10 @@ mod tests {
     use super::*;
     use crate::format::pack::BlobEntry;
 
-    fn record(replaces: &[Checksum], verified_ms: u64, damage: Option<&str>) -> Option<Arc<HealthRecord>> {
+    fn record(replaces: &[Checksum], verified_ms: u64, damage: Option<&str>) -> Result<Arc<HealthRecord>> {
         let snapshot = SnapshotId::new("s", "2026-01-01-00-00-00").unwrap();
         let health = SnapshotHealth { verified_ms, data_damage: damage.map(str::to_owned), ..Default::default() };
-        Some(Arc::new(HealthRecord {
+        Ok(Arc::new(HealthRecord {
             format: 1,
             nonce: PackPrefix::random(),
             replaces: replaces.iter().copied().collect(),
@@ -265,6 +274,19 @@ mod tests {
             Wanted::All,
         ));
         assert_eq!((raced.damage(), raced.verified_ms), (Some("bad"), 3));
+    }
+
+    #[test]
+    fn an_unreadable_record_counts_until_another_replaces_it() {
+        let [bad, good] = [b"1", b"2"].map(|name| Checksum::of(name));
+        for error in [Error::corrupt("rot"), Error::denied("no access"), Error::not_supported("newer format")] {
+            let beside = |replaces| {
+                Health::of([(bad, Err(error.clone())), (good, record(replaces, 1, None))].into(), Wanted::All)
+            };
+            let replaced = [bad];
+            assert_eq!((beside(&[]).unreadable, beside(&replaced).unreadable), (Some(error.clone()), None));
+            assert_eq!(beside(&[]).sources, [good].into());
+        }
     }
 
     #[test]

@@ -117,13 +117,7 @@ impl Repository {
                 dropped.len()
             )
         }));
-        if !health.corrupt.is_empty()
-            && !inventory.is_single_label
-            && stamp.is_some_and(|stamp| stamp.verified.is_some())
-        {
-            health.discard_corrupt();
-            warnings.push("Earlier verification results were damaged, and this one replaces them".to_owned());
-        }
+        warnings.extend(settle_unreadable(&mut health, inventory, stamp));
         findings.extend(self.corrupt_health_records(&health));
         findings.extend(wrong_rows::findings(inventory, &health));
         let mut report = Report {
@@ -248,6 +242,25 @@ impl Repository {
             "it may have lost files that only an unreadable snapshot names; repair or drop that snapshot".to_owned();
         Ok(PackDamage { pack: pack.id, problem, lost }.outside(&pack.blobs))
     }
+}
+
+/// Discards corrupt health records if this verification may replace them. Returns the warning about unreadable ones.
+fn settle_unreadable(health: &mut Health, inventory: &Inventory, stamp: Option<Stamp>) -> Option<String> {
+    if health.corrupt.is_empty() {
+        let error = health.unreadable.as_ref()?;
+        return Some(format!(
+            "Known damage may not be shown, because earlier verification results cannot be read: {error}"
+        ));
+    }
+    if inventory.keeps_damaged_results || inventory.is_single_label || stamp?.verified.is_none() {
+        return None;
+    }
+    health.discard_corrupt();
+    Some(
+        "Earlier verification results were damaged, and this one replaces them. If they recorded wrong rows, only the \
+         cluster that ran the drill still knows that; after a recovery, hold the snapshots that you need"
+            .to_owned(),
+    )
 }
 
 /// A running copy may be about to lock its snapshots, so they get a warning and do not count as damaged.

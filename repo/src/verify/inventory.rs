@@ -44,6 +44,7 @@ pub struct Inventory {
     pub(super) is_part_of_label: bool,
     /// Whether it is for a job of a continuous verification that reads only a share of the packs.
     pub(super) is_part_of_pass: bool,
+    pub(super) keeps_damaged_results: bool,
     /// Each snapshot and when it was committed.
     pub(super) snapshots: BTreeMap<SnapshotId, u64>,
     /// Findings about objects other than packs.
@@ -75,6 +76,11 @@ pub(super) enum Purpose<'a> {
 }
 
 impl Inventory {
+    /// Makes the conclusion report corrupt health records, even if it has read enough to replace them.
+    pub fn keep_damaged_results(&mut self) {
+        self.keeps_damaged_results = true;
+    }
+
     /// Whether the heads of the segments that it has not read may come from the cache.
     pub(super) fn trust(&self) -> shelf::Source {
         if self.is_single_label || self.baseline.is_some() { shelf::Source::Known } else { shelf::Source::Storage }

@@ -40,6 +40,7 @@ pub use references::SelectedPack;
 pub use report::{Finding, Report};
 pub(crate) use report::{MISSING, NOT_STORED};
 pub use request::{Depth, Request, Scope, Selection, Verified};
+pub use wrong_rows::StoredMarks;
 
 use crate::repository::Repository;
 use coffer_stdx::Result;

@@ -10,9 +10,19 @@ use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present, unless_transient};
 use crate::view::list::Listed;
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
+
+/// A repository's marks of wrong rows.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StoredMarks {
+    /// The marks that could be read.
+    pub found: Vec<Mark>,
+    /// Why a health record, which may have further marks, could not be read.
+    pub unreadable: Option<Error>,
+}
 
 impl Repository {
     /// Treats these snapshots as marked, whether or not the repository has stored that. The next verification stores it.
@@ -57,12 +67,14 @@ impl Repository {
         Ok(())
     }
 
-    /// Whether the repository still has a marked snapshot of the same database as `info`.
+    /// Whether the repository still has a marked snapshot of the same database as `info`. Fails if only an unreadable
+    /// health record could tell.
     pub async fn has_wrong_rows_in_database(&self, info: &SnapshotInfo) -> Result<bool> {
-        let mut marks = self.marks_of_wrong_rows().await?;
+        let StoredMarks { found: mut marks, unreadable } = self.marks_of_wrong_rows().await?;
+        let otherwise = unreadable.map_or(Ok(false), Err);
         marks.retain(|one| one.cluster_id == info.cluster_id && one.database_id == info.database_id);
         if marks.is_empty() {
-            return Ok(false);
+            return otherwise;
         }
         let labels = BTreeSet::from_iter(marks.iter().map(|one| one.id.label().to_owned()));
         let is_marked = |listed: &Listed| {
@@ -71,12 +83,14 @@ impl Repository {
                 .any(|one| (one.id.label(), one.id.timestamp()) == (&listed.entry.label, &listed.entry.timestamp))
         };
         let listed = self.summaries(labels.into_iter().collect()).await?;
-        Ok(listed.iter().any(|one| one.entry.status != SnapshotStatus::Incomplete && is_marked(one)))
+        let is_stored = listed.iter().any(|one| one.entry.status != SnapshotStatus::Incomplete && is_marked(one));
+        if is_stored { Ok(true) } else { otherwise }
     }
 
     /// All stored marks. That of a snapshot which is gone stays until the next verification.
-    pub async fn marks_of_wrong_rows(&self) -> Result<Vec<Mark>> {
-        Ok(self.stored_health(Wanted::Only(&BTreeSet::new())).await?.marks.into_values().collect())
+    pub async fn marks_of_wrong_rows(&self) -> Result<StoredMarks> {
+        let health = self.stored_health(Wanted::Only(&BTreeSet::new())).await?;
+        Ok(StoredMarks { found: health.marks.into_values().collect(), unreadable: health.unreadable })
     }
 
     /// The text of the snapshot's mark.

@@ -48,6 +48,7 @@ mod undo_attach;
 mod undo_history;
 mod undo_stalls;
 mod undo_support;
+mod unreadable_marks;
 mod verdict;
 mod verified_points;
 mod verify;

@@ -8,10 +8,11 @@ use coffer_tests::node::program;
 use coffer_tests::{Cluster, Outcome, eventually};
 use std::path::Path;
 
-const KEEP_ONE: &str = "CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
+pub(crate) const KEEP_ONE: &str =
+    "CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
 
 /// A database whose snapshot `s` has a wrong value in the table `wrong`.
-async fn forged(site: &Site) -> Result<Database<'_>> {
+pub(crate) async fn forged(site: &Site) -> Result<Database<'_>> {
     let mut db = site.database("d").await?;
     db.create_table("wrong", "DUPLICATE").await?;
     db.run("INSERT INTO wrong VALUES (1, 1, 1, 1)").await?;
@@ -57,7 +58,7 @@ async fn drill_new_backup(db: &Database<'_>) -> Outcome {
     db.wait_for_leases(0).await
 }
 
-async fn run_until_idle(cluster: &Cluster, statement: &str) -> Outcome {
+pub(crate) async fn run_until_idle(cluster: &Cluster, statement: &str) -> Outcome {
     cluster.sql().run(statement).await?;
     eventually("the schedules are idle", TIMEOUT, || async {
         ensure!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?.iter().all(|row| row.get("Activity") == "IDLE"));
@@ -307,7 +308,7 @@ async fn adopted_snapshots_stay_after_a_tool_has_dropped_the_marked_one() -> Out
 }
 
 /// Runs a drill that finds wrong rows, and then imports the metadata from before it.
-async fn lose_finding(site: &Site, db: &Database<'_>, statement: &str) -> Outcome {
+pub(crate) async fn lose_finding(site: &Site, db: &Database<'_>, statement: &str) -> Outcome {
     site.cluster.metadata_tool("export", "before").await?;
     site.cluster.until_alive().await?;
     assert!(drill(db, statement).await?.get("Status").starts_with("[CORRUPT"));
@@ -317,7 +318,7 @@ async fn lose_finding(site: &Site, db: &Database<'_>, statement: &str) -> Outcom
 }
 
 /// Moves the snapshot `s` to a new repository `far`.
-async fn move_far(db: &Database<'_>) -> Outcome {
+pub(crate) async fn move_far(db: &Database<'_>) -> Outcome {
     db.run(&db.create_repository.replace("REPOSITORY d ", "REPOSITORY far ")).await?;
     db.run("COPY SNAPSHOT s FROM d TO far").await?;
     db.sql().job_finished("SHOW COPY").await?;

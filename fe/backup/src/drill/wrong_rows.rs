@@ -78,7 +78,7 @@ pub(super) async fn dated_later(
 ) -> Result<()> {
     let open = within("the repository", context.open(repository).boxed()).await?;
     let listing = async { open.begin_listing().await?.unchecked().await };
-    let (listed, marks) = (within("the repository", listing.boxed()).await?, all_marks(&open).await?);
+    let (listed, marks) = (within("the repository", listing.boxed()).await?, all_marks(&open).await?.found);
     let (source, state) = ((&info.cluster_id, info.database_id), context.meta.view(State::clone));
     let stored = listed.iter().filter(|one| source_of(one) == source).map(|one| &one.id);
     // The mark of a snapshot that is gone would raise the finding again.

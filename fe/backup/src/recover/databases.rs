@@ -19,7 +19,7 @@ use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties};
 use coffer_repo::points::RecoveryPoint;
-use coffer_repo::verify::Mark;
+use coffer_repo::verify::StoredMarks;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryFutureExt, stream};
@@ -242,7 +242,7 @@ impl<'a> Source<'a> {
         cluster: &Cluster<'_>,
         database: &Evidence<'_>,
         newest: Result<Option<Found>>,
-        marks: &[Mark],
+        marks: &StoredMarks,
         findings: &mut Findings,
     ) -> Result<Decision<'a>> {
         let (state, name) = (self.context.meta.view(State::clone), &database.name);
@@ -273,8 +273,8 @@ impl<'a> Source<'a> {
             None => Error::not_found("it had tables, but this repository has no snapshot of them from that time"),
         })?;
         let source = (&found.point.cluster_id, found.point.database_id);
-        if *source.0 != state.cluster_id && wrong_rows::has_source(marks, source) {
-            wrong_rows::warn(&mut found.warnings);
+        if *source.0 != state.cluster_id {
+            wrong_rows::warn_unless_clear(wrong_rows::has_source(marks, source), &mut found.warnings)?;
         }
         let request = RestoreRequest::internal(
             self.context,

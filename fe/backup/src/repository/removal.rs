@@ -79,7 +79,7 @@ async fn keep_findings(
     open: &coffer_repo::Repository,
     targets: &[SnapshotId],
 ) -> Result<Vec<String>> {
-    let mut all = all_marks(open).await?;
+    let mut all = all_marks(open).await?.found;
     all.retain(|mark| targets.contains(&mark.id));
     let marks = context.meta.view(|state| Marks::among(state, repository, all.clone()));
     let effect = match marks.remember(context).await? {

@@ -1,17 +1,17 @@
 //! Which snapshots may share the wrong rows that a drill found in another, by the metadata and by a repository's marks.
 
 use crate::context::Context;
-use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::catalog::drill::{WRONG_ROWS, WrongSnapshot};
+use coffer_fe_cluster::repositories::{within, wrong_rows};
+use coffer_fe_meta::catalog::drill::WRONG_ROWS;
 use coffer_fe_meta::command::{EvidenceChange, Extension};
 use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, RepositoryId};
-use coffer_repo::verify::Mark;
+use coffer_repo::verify::{Mark, StoredMarks};
 use coffer_repo::{Repository, SnapshotInfo, SnapshotSummary};
-use coffer_stdx::Result;
 use coffer_stdx::error::Context as _;
+use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
@@ -34,13 +34,22 @@ fn is_known(state: &State, source: Source<'_>, label: &str, timestamp: &str) -> 
     }
 }
 
-pub(crate) async fn all_marks(open: &Repository) -> Result<Vec<Mark>> {
+pub(crate) async fn all_marks(open: &Repository) -> Result<StoredMarks> {
     let marks = within("the repository", open.marks_of_wrong_rows().boxed()).await;
     marks.context(|| "read in which snapshots a drill has found wrong rows")
 }
 
-pub(crate) fn has_source(marks: &[Mark], source: Source<'_>) -> bool {
-    marks.iter().any(|mark| marked_source(mark) == source)
+/// Fails if only an unreadable health record could tell.
+pub(crate) fn has_source(marks: &StoredMarks, source: Source<'_>) -> Result<bool> {
+    match marks.found.iter().any(|mark| marked_source(mark) == source) {
+        true => Ok(true),
+        false => marks.unreadable.clone().map_or(Ok(false), Err),
+    }
+}
+
+/// Whether a recovery may have lost findings, so that only the repositories have them.
+pub(crate) fn may_have_lost_findings(state: &State) -> bool {
+    state.recovery.epoch() != 0 || !state.extensions().predecessors.is_empty()
 }
 
 /// The marks in one repository whose finding the metadata lacks, because another cluster ran the drill or older metadata was
@@ -48,22 +57,40 @@ pub(crate) fn has_source(marks: &[Mark], source: Source<'_>) -> bool {
 pub(crate) struct Marks {
     repository: RepositoryId,
     pub(crate) snapshots: Vec<Mark>,
+    /// Why there may be further marks.
+    unreadable: Option<Error>,
 }
 
 impl Marks {
     pub(crate) async fn read(state: &State, repository: RepositoryId, open: &Repository) -> Result<Marks> {
-        Ok(Marks::among(state, repository, all_marks(open).await?))
+        let StoredMarks { found, unreadable, .. } = all_marks(open).await?;
+        Ok(Marks { unreadable, ..Marks::among(state, repository, found) })
+    }
+
+    /// An error that begins with `effect`, if the repository `name` may have further marks.
+    pub(crate) fn doubt(&self, effect: &str, name: &str) -> Option<Error> {
+        let error = self.unreadable.as_ref()?;
+        let advice = match error.kind() {
+            ErrorKind::Corrupt => format!(
+                "hold the snapshots that you need, then run VERIFY REPOSITORY `{name}` on a writable attachment"
+            ),
+            _ => "make them readable".to_owned(),
+        };
+        let message = format!(
+            "{effect}, because unreadable verification results in repository {name} may record that a drill found wrong \
+             rows; {advice}. {error}"
+        );
+        Some(Error::new(error.kind(), message))
     }
 
     pub(crate) fn among(state: &State, repository: RepositoryId, mut snapshots: Vec<Mark>) -> Marks {
+        let logged =
+            Vec::from_iter(state.extensions().wrong_snapshots.iter().filter_map(|one| wrong_rows(one).ok()?.mark()));
         snapshots.retain(|mark| {
-            let (label, timestamp) = (mark.id.label(), mark.id.timestamp());
-            let is_same = |one: &WrongSnapshot| one.label == label && one.timestamp == timestamp;
-            let is_logged =
-                mark.cluster_id == state.cluster_id && state.extensions().wrong_snapshots.iter().any(is_same);
-            !is_logged && !is_known(state, marked_source(mark), label, timestamp)
+            let is_logged = mark.cluster_id == state.cluster_id && logged.contains(mark);
+            !is_logged && !is_known(state, marked_source(mark), mark.id.label(), mark.id.timestamp())
         });
-        Marks { repository, snapshots }
+        Marks { repository, snapshots, unreadable: None }
     }
 
     /// Leaves out the databases of other clusters, except those of `snapshots`.
@@ -93,7 +120,7 @@ impl Marks {
 pub(crate) async fn learn_lost(context: &Context, repository: RepositoryId, open: &Repository) -> Result<()> {
     let state = context.meta.view(State::clone);
     let predecessors = &state.extensions().predecessors;
-    if state.recovery.epoch() == 0 && predecessors.is_empty() {
+    if !may_have_lost_findings(&state) {
         return Ok(());
     }
     let mut marks = Marks::read(&state, repository, open).await?;
@@ -118,8 +145,13 @@ pub(crate) async fn warn_if_marked(
 ) -> Result<()> {
     let is_marked = match context.meta.view(|state| state.cluster_id == info.cluster_id) {
         true => within("the repository", open.has_wrong_rows_in_database(info).boxed()).await,
-        false => all_marks(open).await.map(|marks| has_source(&marks, (&info.cluster_id, info.database_id))),
+        false => all_marks(open).await.and_then(|marks| has_source(&marks, (&info.cluster_id, info.database_id))),
     };
+    warn_unless_clear(is_marked, warnings)
+}
+
+/// Warns if the database is marked, or if a lasting error hides whether it is.
+pub(crate) fn warn_unless_clear(is_marked: Result<bool>, warnings: &mut Vec<String>) -> Result<()> {
     match is_marked {
         Ok(true) => warn(warnings),
         Ok(false) => {}
@@ -132,5 +164,26 @@ pub(crate) async fn warn_if_marked(
 pub(crate) fn warn(warnings: &mut Vec<String>) {
     if warnings.iter().all(|text| text != WRONG_ROWS) {
         warnings.push(WRONG_ROWS.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_meta::catalog::drill::WrongSnapshot;
+
+    #[test]
+    fn a_logged_finding_does_not_hide_a_mark_of_another_database_with_the_same_label_and_timestamp() {
+        let findings = [1, 2].map(|database| {
+            let mut found = WrongSnapshot::default();
+            (found.label, found.timestamp) = ("nightly".to_owned(), "2026-01-01-00-00-00".to_owned());
+            found.problem = format!("a drill found wrong rows (database {database} of cluster c)");
+            found
+        });
+        let mut state = State { cluster_id: "c".to_owned(), ..State::default() };
+        state.resilience.wrong_snapshots.push(findings[0].clone());
+        let marks = findings.iter().map(|found| wrong_rows(found).unwrap().mark().unwrap());
+        let unknown = Marks::among(&state, RepositoryId(1), marks.collect()).snapshots;
+        assert_eq!(Vec::from_iter(unknown.iter().map(|mark| mark.database_id)), [2]);
     }
 }

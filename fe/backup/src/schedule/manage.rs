@@ -136,7 +136,14 @@ pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<
     let labels = BTreeSet::from_iter(snapshots.iter().map(|(label, _)| label.as_str()));
     let adopted = evidence.listed.iter().flat_map(|one| &one.summary).filter(|one| labels.contains(one.id.label()));
     let marks = Marks::read(&state, schedule.spec.repository, &evidence.open).await?;
-    marks.concerning(&state, &Vec::from_iter(adopted)).remember(context).await?;
+    let adopted = Vec::from_iter(adopted);
+    if adopted.iter().any(|one| one.cluster_id != state.cluster_id)
+        && let Some(doubt) =
+            marks.doubt("no snapshot was adopted", &Destination::first(&state, schedule).repository()?.name)
+    {
+        return Err(doubt);
+    }
+    marks.concerning(&state, &adopted).remember(context).await?;
     for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {
         let change = ScheduleChange::Ledger(LedgerChange::Adopt(batch.to_vec()));
         preparatory(context.meta.propose(Command::Schedule { id: schedule.id.clone(), change, now_ms: now_ms() }))

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 
 /// How far ahead a clock is assumed to have been at most, unless a snapshot's date is still in the future.
 const MAX_CLOCK_LEAD_MS: u64 = 7 * 24 * 3_600_000;
+const KEPT: &str = "snapshots from another cluster, or possibly from before the metadata recovery, were kept";
 
 #[derive(Default)]
 pub(super) struct Suspects {
@@ -66,7 +67,10 @@ pub(super) async fn keep(
     }
     for (repository, marks) in read {
         match marks {
-            Ok(marks) => found.marks.push(marks.concerning(state, &expiring)),
+            Ok(marks) => {
+                found.doubt = found.doubt.or(marks.doubt(KEPT, &repository.name).filter(|_| !inherited.is_empty()));
+                found.marks.push(marks.concerning(state, &expiring));
+            }
             Err(error) if !inherited.is_empty() => _ = found.doubt.get_or_insert(unchecked(repository, &error)),
             Err(error) => {
                 tracing::warn!(repository = %repository.name, %error, "cannot check a repository for drill findings");
@@ -102,8 +106,8 @@ fn may_predate(dated_ms: u64, recovered_ms: u64, now_ms: u64) -> bool {
 
 fn unchecked(Repository { name, .. }: &Repository, error: &Error) -> Error {
     let message = format!(
-        "snapshots from another cluster, or possibly from before the metadata recovery, were kept, because repository {name} \
-         could not be checked for drill findings; make it readable, or drop it if it is lost. {error}"
+        "{KEPT}, because repository {name} could not be checked for drill findings; make it readable, or drop it if it is \
+         lost. {error}"
     );
     Error::new(error.kind(), message)
 }
