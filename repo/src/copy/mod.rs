@@ -22,7 +22,7 @@ use crate::format::layout::SnapshotId;
 use crate::format::record::Link;
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
-use crate::repository::objects::unless_transient;
+use crate::verify::UsedPacks;
 use archive::Archives;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
@@ -185,7 +185,7 @@ impl<'a> Copier<'a> {
     }
 
     async fn copy(self, mut queue: Queue, mover: &dyn Mover, leases: &Leases) -> Result<Vec<Entry>> {
-        let (Copier { source, target, .. }, mut entries, mut used_jobs) = (self, Vec::new(), None);
+        let (Copier { source, target, .. }, mut entries, mut used) = (self, Vec::new(), UsedPacks::default());
         leases.inherit(target).boxed().await?;
         while !queue.is_empty() {
             let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).map(|(id, _)| id.clone()).collect();
@@ -197,15 +197,9 @@ impl<'a> Copier<'a> {
             }
             round.compare(&mut BTreeSet::new(), self.is_scheduled).boxed().await?;
             round.refuse_announced().boxed().await?;
+            round.find_lost_packs(&mut used, self.is_scheduled).boxed().await?;
             round.plan_locks(&leases.target_path(target)).boxed().await?;
-            // This lists all snapshots of the target, which a schedule's ordinary copy must not do.
-            if used_jobs.is_none()
-                && target.object_lock.is_some()
-                && (!self.is_scheduled || round.wants_packs_of_bases())
-            {
-                used_jobs = Some(unless_transient(target.used_jobs().boxed().await)?.unwrap_or_default());
-            }
-            round.transfer(mover, used_jobs.as_ref()).boxed().await?;
+            round.transfer(mover, &used).boxed().await?;
             round.commit().boxed().await?;
             leases.note_finished(round.snapshots()).await;
             entries.extend(round.into_entries());
@@ -272,6 +266,10 @@ impl<'a> Copier<'a> {
         warn(
             report.entries.iter().any(|entry| entry.damaged_metadata),
             "Snapshot metadata was found damaged in the target; check its storage",
+        );
+        warn(
+            report.entries.iter().any(|entry| entry.may_lack_mark),
+            "The source's verification results are unreadable, so the copies do not show whether a drill found wrong rows in them. Drill the copies that you rely on",
         );
         let health = self.target.health().await?;
         warn(

@@ -21,7 +21,7 @@ pub struct PackCopy {
     /// The pack, with its size in the source.
     pub contents: PackContents,
     pub(super) is_metadata: bool,
-    /// The target has it under a governance lock, and needs a new version that can be locked in compliance mode.
+    /// If the target has or repairs it under a governance lock, it needs a new version that can be locked in compliance mode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) needs_new_version: bool,
     /// A snapshot or archive record in the target may use it already, so its lock must not wait for this copy's commit.
@@ -68,6 +68,14 @@ impl LocalMover {
 
     /// Returns the problem if the source cannot provide the pack.
     async fn copy(&self, pack: &PackCopy) -> Result<Option<String>> {
+        let problem = self.send_or_repair(pack).await?;
+        if problem.is_none() && pack.needs_new_version {
+            self.store_again(pack, &self.target.layout.pack(&pack.contents.id)).await?;
+        }
+        Ok(problem)
+    }
+
+    async fn send_or_repair(&self, pack: &PackCopy) -> Result<Option<String>> {
         let (target, contents) = (&self.target, &pack.contents);
         let path = target.layout.pack(&contents.id);
         if !target.exists(&path).await? {
@@ -78,7 +86,6 @@ impl LocalMover {
         }
         // Never overwrite the pack: it may have blobs that the source has lost.
         let remaining = match target.diagnosis(contents).await? {
-            None if pack.needs_new_version => self.store_again(pack, &path).await.map(|()| None)?,
             None => None,
             Some(found) if found.is_missing => {
                 return Err(Error::unavailable(format!("'{path}' was deleted during the copy")));
@@ -109,8 +116,10 @@ impl LocalMover {
         if self.target.governance_lock(path).await?.is_none() {
             return Ok(());
         }
-        let (body, failure) = Failure::watch(self.target.read_checked(&pack.contents).await?);
-        let options = PutOptions { create_new: false, length_hint: Some(pack.contents.bytes) };
+        // A repair may have changed the size.
+        let contents = PackContents { bytes: self.target.store.stat(path).await?.bytes, ..pack.contents.clone() };
+        let (body, failure) = Failure::watch(self.target.read_checked(&contents).await?);
+        let options = PutOptions { create_new: false, length_hint: Some(contents.bytes) };
         self.target.put_as(path, body, options, pack.is_metadata, || failure.get()).await
     }
 

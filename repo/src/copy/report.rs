@@ -77,6 +77,8 @@ pub struct Entry {
     /// Whether the target had the snapshot with a damaged info, meta or manifest part.
     pub(super) damaged_metadata: bool,
     pub(super) is_global: bool,
+    /// Whether an unreadable health record of the source may have a mark of wrong rows for it.
+    pub(super) may_lack_mark: bool,
     /// The ids of its cluster and database, if this copy has stored it or was to lock it.
     pub stored_for: Option<(String, u64)>,
 }

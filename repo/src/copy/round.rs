@@ -10,7 +10,7 @@ use crate::read::health::{Health, OBJECTS_DELETED, UNLOCKED, Wanted};
 use crate::read::snapshots::without_guards;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
-use crate::verify::PackContents;
+use crate::verify::{PackContents, UsedPacks};
 use crate::write::references::References;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -234,14 +234,23 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Whether a pack to move belongs to none of the round's snapshots. The target then never had a base, or has lost a pack.
-    pub(super) fn wants_packs_of_bases(&self) -> bool {
-        let own = BTreeSet::from_iter(self.own_prefixes());
-        self.wanted.keys().any(|pack| !own.contains(&pack.prefix()))
+    /// Under Object Lock, learns which of the packs to move the target's other snapshots use. That lists all of them, so a
+    /// schedule does it only if the target lacks a pack of an earlier backup.
+    pub(super) async fn find_lost_packs(&self, used: &mut UsedPacks, is_scheduled: bool) -> Result<()> {
+        let mut jobs = BTreeSet::from_iter(self.wanted.keys().map(PackId::prefix));
+        if is_scheduled {
+            jobs = &jobs - &self.own_prefixes().collect();
+        }
+        if self.target.object_lock.is_some()
+            && !jobs.is_empty()
+            && let Err(error) = unless_transient(used.read(self.target, &jobs).await)?
+        {
+            tracing::warn!(%error, "cannot tell which packs the target has lost; they are locked when the copy commits");
+        }
+        Ok(())
     }
 
-    /// `used_jobs` are jobs whose packs other snapshots in the target use.
-    pub(super) async fn transfer(&mut self, mover: &dyn Mover, used_jobs: Option<&BTreeSet<PackPrefix>>) -> Result<()> {
+    pub(super) async fn transfer(&mut self, mover: &dyn Mover, used: &UsedPacks) -> Result<()> {
         let (mut left, mut damaged) = (self.wanted.keys().copied().collect::<BTreeSet<_>>(), BTreeMap::new());
         while !left.is_empty() {
             let users =
@@ -251,12 +260,10 @@ impl<'a> Round<'a> {
             for contents in self.source.expected_blobs(&infos, &left).boxed().await? {
                 left.remove(&contents.id);
                 let (bytes, is_metadata) = (self.wanted[&contents.id], self.references.packs[&contents.id].is_metadata);
-                let needs_new_version = self.weakly_locked.contains(&contents.id);
-                let is_in_use = used_jobs.is_some_and(|jobs| jobs.contains(&contents.id.prefix()))
-                    || self
-                        .members
-                        .iter()
-                        .any(|(one, _)| one.is_present && one.references.packs.contains_key(&contents.id));
+                let users = || self.members.iter().filter(|(one, _)| one.references.packs.contains_key(&contents.id));
+                let is_in_use = used.contains(&contents.id) || users().any(|(one, _)| one.is_present);
+                let needs_new_version = self.weakly_locked.contains(&contents.id)
+                    || is_in_use && users().any(|(one, _)| one.replaces_weak_locks);
                 let contents = PackContents { bytes, ..contents };
                 packs.push(PackCopy { contents, is_metadata, needs_new_version, is_in_use });
             }
@@ -295,9 +302,10 @@ impl<'a> Round<'a> {
     }
 
     /// Marks the snapshots with wrong rows before they appear, because the copy may be interrupted after that.
-    async fn copy_wrong_rows(&self) -> Result<()> {
+    async fn copy_wrong_rows(&mut self) -> Result<()> {
         let ids = self.snapshots().into_iter().collect();
         let source = self.source.recorded_health(Wanted::Only(&ids)).await?;
+        self.members.iter_mut().for_each(|(_, entry)| entry.may_lack_mark = source.unreadable.is_some());
         for id in &ids {
             if let Some(problem) = source.wrong_rows(id) {
                 self.target.store_wrong_rows(id, &problem).await?;

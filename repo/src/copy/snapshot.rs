@@ -4,6 +4,7 @@ use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_INFO_BYTES, MetaRef, SnapshotInfo, StoredInfo, to_json};
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::meta::MAX_META_BYTES;
+use crate::protect::guard::guard_of;
 use crate::protect::intent::Intent;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
@@ -30,6 +31,8 @@ pub(super) struct Snapshot {
     pub(super) is_present: bool,
     /// Whether its objects are written without looking for them first.
     is_new: bool,
+    /// Whether the target has its info or its meta, so that it may have been locked there.
+    may_have_locks: bool,
     /// Whether it is present with damaged metadata.
     pub(super) is_damaged: bool,
     /// Whether the target asks for Object Lock, and the snapshot lacks it or gets new objects.
@@ -64,6 +67,7 @@ impl Snapshot {
                 snapshot = snapshot.variant_in(target, &found).await?;
             }
             snapshot.is_present |= found.kind == ObjectKind::Info;
+            snapshot.may_have_locks |= matches!(found.kind, ObjectKind::Info | ObjectKind::Meta);
         }
         snapshot.references = source.references_in(&snapshot.info).await?;
         snapshot.is_damaged = snapshot.is_present && !snapshot.has_intact_metadata(target).boxed().await?;
@@ -99,6 +103,7 @@ impl Snapshot {
             references: References::default(),
             is_present: false,
             is_new: false,
+            may_have_locks: false,
             is_damaged: false,
             needs_lock: false,
             replaces_weak_locks: false,
@@ -150,9 +155,11 @@ impl Snapshot {
         object(&self.id, ObjectKind::Info, &self.encoded_info)
     }
 
-    /// Writes the guard, and the parts and the meta unless the target has them intact.
+    /// Writes the guard, the parts and the meta, unless the target has them intact.
     pub(super) async fn stage(&self, source: &Repository, target: &Repository) -> Result<()> {
-        if self.is_new { target.write_guard(&self.id).await } else { target.put_guard(&self.id).await }?;
+        if self.is_new || !self.is_intact(target, &guard_of(&self.id)).await? {
+            target.write_guard(&self.id).await?;
+        }
         let parts = self.info.manifests.iter().map(|part| (part.name.clone(), part.bytes)).collect();
         concurrently(parts, |(name, bytes)| self.copy_object(source, target, name, bytes).boxed()).await?;
         match &self.other_meta {
@@ -168,34 +175,36 @@ impl Snapshot {
 
     async fn store(&self, target: &Repository, kind: ObjectKind, bytes: &[u8]) -> Result<()> {
         let object = object(&self.id, kind, bytes);
-        if self.is_reusable(target, &object).await? {
-            return Ok(());
-        }
         let path = target.layout.path_of(&self.id, &object);
-        self.write(target, &path, target.put_small(&path, bytes.to_vec()).boxed()).await
-    }
-
-    /// The objects of a new snapshot are locked when it is published.
-    async fn write(&self, target: &Repository, path: &str, put: BoxFuture<'_, Result<()>>) -> Result<()> {
-        if self.is_present { target.rewrite(path, put).await } else { put.await }
+        self.write_if_needed(target, &object, || target.put_small(&path, bytes.to_vec()).boxed()).await
     }
 
     async fn copy_object(&self, source: &Repository, target: &Repository, name: String, bytes: u64) -> Result<()> {
-        let object = checksum_in(&name, "an object of a snapshot")?;
-        if self.is_reusable(target, &object).await? {
-            return Ok(());
-        }
-        let body = source.store.get(&source.layout.path_of(&self.id, &object), None).await?;
-        let (body, failure) = Failure::watch(checked(body, object.checksum));
-        let options = PutOptions { create_new: false, length_hint: Some(bytes) };
-        let path = target.layout.path_of(&self.id, &object);
-        self.write(target, &path, target.put(&path, body, options, || failure.get()).boxed()).await
+        let object = &checksum_in(&name, "an object of a snapshot")?;
+        let put = || async move {
+            let body = source.store.get(&source.layout.path_of(&self.id, object), None).await?;
+            let (body, failure) = Failure::watch(checked(body, object.checksum));
+            let options = PutOptions { create_new: false, length_hint: Some(bytes) };
+            target.put(&target.layout.path_of(&self.id, object), body, options, || failure.get()).await
+        };
+        self.write_if_needed(target, object, || put().boxed()).await
     }
 
-    async fn is_reusable(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {
+    /// A healed object gets its earlier lock back. If that is too weak, a further version follows, which the commit locks.
+    async fn write_if_needed<'a>(
+        &self,
+        target: &Repository,
+        object: &SnapshotObject,
+        put: impl Fn() -> BoxFuture<'a, Result<()>>,
+    ) -> Result<()> {
         let path = target.layout.path_of(&self.id, object);
-        let is_weak = self.replaces_weak_locks && target.governance_lock(&path).await?.is_some();
-        Ok(!self.is_new && !is_weak && self.is_intact(target, object).await?)
+        if self.is_new || !self.is_intact(target, object).await? {
+            if !self.may_have_locks {
+                return put().await;
+            }
+            target.rewrite(&path, put()).await?;
+        }
+        if self.replaces_weak_locks && target.governance_lock(&path).await?.is_some() { put().await } else { Ok(()) }
     }
 
     pub(super) async fn is_unlocked(&self, target: &Repository) -> Result<bool> {

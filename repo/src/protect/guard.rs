@@ -11,10 +11,14 @@ use coffer_stdx::Result;
 
 const GUARD: &[u8; 16] = b"CFRMANI\n\x02\0\0\0\0\0\0\0";
 
+pub(crate) fn guard_of(snapshot: &SnapshotId) -> SnapshotObject {
+    let (timestamp, kind) = (snapshot.timestamp().to_owned(), ObjectKind::Manifest(GUARD_PART));
+    SnapshotObject { timestamp, kind, checksum: Checksum::of(GUARD) }
+}
+
 impl Repository {
     pub(crate) fn guard_path(&self, snapshot: &SnapshotId) -> String {
-        let (timestamp, kind) = (snapshot.timestamp().to_owned(), ObjectKind::Manifest(GUARD_PART));
-        self.layout.path_of(snapshot, &SnapshotObject { timestamp, kind, checksum: Checksum::of(GUARD) })
+        self.layout.path_of(snapshot, &guard_of(snapshot))
     }
 
     /// Writes the guard unless it exists.

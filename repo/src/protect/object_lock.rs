@@ -122,7 +122,7 @@ impl Repository {
     }
 
     /// Reads the lock support at `path`; `None` if the object does not exist.
-    async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
+    pub(super) async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
         match if_present(self.store.lock_support(path).await) {
             // An older broker cannot report lock support. If the repository uses Object Lock but shows no lock, assume
             // that locks are hidden.

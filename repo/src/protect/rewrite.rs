@@ -4,13 +4,13 @@
 //! and deletes it after locking. Every copy and verification locks the objects of the markers that it finds.
 
 use super::object_lock::is_ending;
+use super::required_lock::longest;
 use crate::FORMAT_VERSION;
 use crate::format::info::{parse_json, to_json_within};
-use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::format::layout::PackPrefix;
 use crate::read::health::{Health, REWRITE_PREFIX};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present, unless_transient};
-use coffer_stdx::error::Context;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use coffer_store::lock::{LockMode, Retention};
@@ -30,6 +30,7 @@ struct Marker {
     object: String,
     /// A lock that lasts until this time is enough.
     until_ms: u64,
+    compliance: bool,
 }
 
 /// The rewritten objects that may still lack their lock.
@@ -41,14 +42,21 @@ pub(crate) struct MissingLocks {
     pub(crate) warning: Option<String>,
 }
 
+impl MissingLocks {
+    fn warning(text: String) -> MissingLocks {
+        MissingLocks { warning: Some(text), ..MissingLocks::default() }
+    }
+}
+
 impl Repository {
     /// Runs `write`, which replaces a damaged or lost object, and locks the new version. If the storage refuses the lock, the
     /// marker stays, and [`Repository::finish_rewrites`] reports it.
     pub(crate) async fn rewrite(&self, path: &str, write: BoxFuture<'_, Result<()>>) -> Result<()> {
         let Some(marker) = self.mark_rewrite(path).await? else { return write.await };
+        let previous = self.lock_state(path).await?.retention;
         write.await?;
         // A backup may have extended the old version's lock during the write.
-        match self.required_lock(path).await? {
+        match longest([self.required_lock(path).await?, previous]) {
             Some(lock) if unless_transient(self.lock_unless_ending(path, lock).await)?.is_ok() => {
                 self.unmark_rewrite(marker).await
             }
@@ -58,12 +66,13 @@ impl Repository {
 
     /// Stores a marker and returns its path, unless the object needs no lock.
     pub(crate) async fn mark_rewrite(&self, path: &str) -> Result<Option<String>> {
-        let until_ms = match self.required_lock(path).await? {
-            Some(lock) => lock.until_ms,
-            None if self.hides_locks().await? => u64::MAX,
+        let (until_ms, compliance) = match self.required_lock(path).await? {
+            Some(lock) => (lock.until_ms, lock.mode == LockMode::Compliance),
+            None if self.hides_locks().await? => (u64::MAX, true),
             None => return Ok(None),
         };
-        let content = Marker { format: FORMAT_VERSION, object: self.layout.below_root(path).to_owned(), until_ms };
+        let content =
+            Marker { format: FORMAT_VERSION, object: self.layout.below_root(path).to_owned(), until_ms, compliance };
         let marker = format!("{}/{REWRITE_PREFIX}{}", self.layout.health_records(), PackPrefix::random());
         self.put_small(&marker, to_json_within(&content, MAX_MARKER_BYTES, "a marker")?).await?;
         Ok(Some(marker))
@@ -74,28 +83,11 @@ impl Repository {
         unless_transient(self.delete(marker, false).await).map(drop)
     }
 
-    /// A snapshot's own objects are locked like the snapshot. All others may be shared, and are locked like the newest one.
-    async fn required_lock(&self, path: &str) -> Result<Option<Retention>> {
-        let Some(mut lock) = self.lock_state(&self.layout.repo_info()).await?.retention else { return Ok(None) };
-        if let Some((label, object)) = self.layout.parse_snapshot_object(path) {
-            let id = SnapshotId::new(label, &object.timestamp)?;
-            let kind = if object.kind == ObjectKind::Info { ObjectKind::Meta } else { ObjectKind::Info };
-            let Some(other) = self.objects_of(&id).await?.into_iter().find(|one| one.kind == kind) else {
-                return Ok(None);
-            };
-            let Some(own) = self.lock_state(&self.layout.path_of(&id, &other)).await?.retention else {
-                return Ok(None);
-            };
-            lock = own;
-        }
-        // Some services never change the mode of a lock.
-        Ok(Some(if self.wants_compliance() { Retention { mode: LockMode::Compliance, ..lock } } else { lock }))
-    }
-
-    /// Locks the objects of the markers that `health` lists. Without `may_write`, it only checks them.
+    /// Locks the objects of the markers that `health` lists, and `__repo_info`. Without `may_write`, it only checks them.
     pub(crate) async fn finish_rewrites(&self, health: &Health, may_write: bool) -> Result<MissingLocks> {
         let mut missing = MissingLocks::default();
-        if health.rewrites.is_empty() {
+        let of_repo_info = unless_transient(self.missing_lock_of_repo_info().await)?.unwrap_or(None);
+        if health.rewrites.is_empty() && of_repo_info.is_none() {
             return Ok(missing);
         }
         if self.hides_locks().await? {
@@ -108,6 +100,9 @@ impl Repository {
         }
         let probed = if may_write { unless_transient(self.probe_clock().await)?.ok() } else { None };
         let now_ms = probed.filter(|ms| *ms > 0).unwrap_or_else(now_ms);
+        if let Some(lock) = of_repo_info {
+            missing = self.restore_lock(self.layout.repo_info(), lock, now_ms, may_write).await?;
+        }
         let finish = |(marker, written_ms): (String, u64)| {
             async move {
                 let found = self.finish_rewrite(&marker, now_ms, may_write).await?;
@@ -130,43 +125,59 @@ impl Repository {
     }
 
     async fn finish_rewrite(&self, marker: &str, now_ms: u64, may_write: bool) -> Result<MissingLocks> {
-        let warn = |text| Ok(MissingLocks { warning: Some(text), ..MissingLocks::default() });
-        let (path, lock) = match unless_transient(if_present(self.missing_lock(marker, now_ms).await))? {
-            Ok(Some(Some(missing))) => missing,
-            Ok(_) => return Ok(MissingLocks::default()),
-            Err(error) => {
-                return warn(format!(
-                    "Cannot check the Object Lock of a repaired object: {error}. If '{marker}' is damaged, take a new full \
-                     backup and delete that marker"
-                ));
-            }
-        };
-        if !may_write {
-            return warn(format!(
-                "'{path}' lacks its Object Lock, because the job that wrote it has not set that yet. Run VERIFY REPOSITORY \
-                 on a writable attachment to lock it"
-            ));
-        }
-        let locked =
-            if_present(self.store.lock(&path, lock).await).context(|| "the storage refuses to lock its new version");
-        let Err(error) = unless_transient(locked)? else { return Ok(MissingLocks::default()) };
-        let error = Error::new(error.kind(), format!("{error}. Allow locking, and run VERIFY REPOSITORY"));
-        match self.unless_adopted::<()>(Err(error.clone())) {
-            Ok(()) => warn(format!("'{path}' lacks its Object Lock: {error}")),
-            Err(error) => Ok(MissingLocks { refused: [(path, error)].into(), warning: None }),
+        match unless_transient(if_present(self.missing_lock(marker).await))?.map(Option::flatten) {
+            Ok(Some((path, lock))) => self.restore_lock(path, lock, now_ms, may_write).await,
+            Ok(None) => Ok(MissingLocks::default()),
+            Err(error) => Ok(MissingLocks::warning(format!(
+                "Cannot check the Object Lock of a repaired object: {error}. If '{marker}' is damaged, take a new full \
+                 backup and delete that marker"
+            ))),
         }
     }
 
+    async fn restore_lock(&self, path: String, lock: Retention, now_ms: u64, may_write: bool) -> Result<MissingLocks> {
+        if is_ending(lock, now_ms) {
+            return Ok(MissingLocks::default());
+        }
+        if !may_write {
+            return Ok(MissingLocks::warning(format!(
+                "'{path}' lacks its Object Lock, because the job that wrote it has not set that yet. Run VERIFY REPOSITORY \
+                 on a writable attachment to lock it"
+            )));
+        }
+        let Err(error) = unless_transient(if_present(self.store.lock(&path, lock).await))? else {
+            return Ok(MissingLocks::default());
+        };
+        let problem =
+            format!("the storage refuses to lock its new version; allow locking, and run VERIFY REPOSITORY. {error}");
+        Ok(match self.unless_adopted::<()>(Err(Error::new(error.kind(), &*problem))) {
+            Ok(()) => MissingLocks::warning(format!("'{path}' lacks its Object Lock: {problem}")),
+            Err(error) => MissingLocks { refused: [(path, error)].into(), warning: None },
+        })
+    }
+
     /// The path of a marker's object and the lock that it lacks, if any.
-    async fn missing_lock(&self, marker: &str, now_ms: u64) -> Result<Option<(String, Retention)>> {
-        let Marker { object, until_ms, .. } =
+    async fn missing_lock(&self, marker: &str) -> Result<Option<(String, Retention)>> {
+        let Marker { object, until_ms, compliance, .. } =
             parse_json(&self.read_small(marker, MAX_MARKER_BYTES).await?, marker, FORMAT_VERSION)?;
         let path = format!("{}/{object}", self.layout.root());
-        let Some(lock) = self.required_lock(&path).await?.filter(|lock| !is_ending(*lock, now_ms)) else {
-            return Ok(None);
+        let Some(lock) = self.required_lock(&path).await? else { return Ok(None) };
+        let lock = if compliance { lock } else { Retention { mode: LockMode::Governance, ..lock } };
+        // Extending a compliance lock to the date of a governance lock could not be undone.
+        let suffices = |own: Retention| {
+            own.until_ms >= until_ms.min(lock.until_ms)
+                || own.mode == LockMode::Compliance && lock.mode == LockMode::Governance
         };
-        let is_missing =
-            self.exists(&path).await? && self.locked_until(&path).await? < Some(until_ms.min(lock.until_ms));
+        let is_missing = self.exists(&path).await? && !self.lock_state(&path).await?.retention.is_some_and(suffices);
         Ok(is_missing.then_some((path, lock)))
+    }
+
+    /// The lock that `__repo_info` lacks. Any writer may recreate that object, without a marker.
+    async fn missing_lock_of_repo_info(&self) -> Result<Option<Retention>> {
+        let path = self.layout.repo_info();
+        if self.object_lock.is_none() || self.locked_until(&path).await?.is_some() || !self.exists(&path).await? {
+            return Ok(None);
+        }
+        self.required_lock(&path).await
     }
 }

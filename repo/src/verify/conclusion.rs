@@ -83,7 +83,7 @@ impl Repository {
         let (archived, all): (BTreeSet<PackId>, _) = all.partition(PackId::is_archived);
         let examined = self.examine_suspects(&all, examiner).await?;
         let mut health = self.health().await?;
-        let mut warnings = Vec::from_iter(take_unlocked(&mut health));
+        let (mut warnings, unlocked) = (Vec::new(), take_unlocked(&mut health));
         health.packs.retain(|pack, _| !examined.contains_key(pack));
         let confirmed: BTreeSet<PackId> =
             examined.values().flatten().map(|damage| damage.pack).filter(|pack| suspects.contains(pack)).collect();
@@ -145,7 +145,7 @@ impl Repository {
             // The examiner may have rewritten packs of the archive.
             health = self.stored_health(Wanted::Only(&BTreeSet::new())).await?;
         }
-        self.conclude_rewrites(&health, stamp.is_some(), &mut report).boxed().await?;
+        self.conclude_rewrites(&health, unlocked, stamp.is_some(), &mut report).boxed().await?;
         if let Some(baseline) = inventory.baseline.as_ref().filter(|_| stamp.is_some()) {
             self.keep_baseline(baseline, was_refused && report.damaged_objects > 0).boxed().await;
         }
@@ -158,9 +158,26 @@ impl Repository {
     }
 
     /// Locks the objects that repairs have left without a lock, and adds those that still lack one to `report`.
-    async fn conclude_rewrites(&self, health: &Health, may_write: bool, report: &mut Report) -> Result<()> {
+    /// `unlocked` is the earlier result of [`take_unlocked`].
+    async fn conclude_rewrites(
+        &self,
+        health: &Health,
+        mut unlocked: Option<String>,
+        may_write: bool,
+        report: &mut Report,
+    ) -> Result<()> {
         let missing = self.finish_rewrites(health, may_write).await?;
-        report.warnings.extend(missing.warning);
+        if unlocked.is_some() && !health.rewrites.is_empty() {
+            unlocked = take_unlocked(&mut self.health().await?);
+        }
+        report.warnings.extend(unlocked.into_iter().chain(missing.warning));
+        if !missing.refused.is_empty() {
+            report.warnings.push(
+                "Objects that cannot be locked count as damaged, although their data may be intact. Allow locking, and run \
+                 VERIFY REPOSITORY before you drop a snapshot"
+                    .to_owned(),
+            );
+        }
         for (object, error) in missing.refused {
             (report.damaged_objects, report.damaged_snapshots) =
                 (report.damaged_objects + 1, report.damaged_snapshots.max(1));
@@ -252,7 +269,9 @@ fn settle_unreadable(health: &mut Health, inventory: &Inventory, stamp: Option<S
             "Known damage may not be shown, because earlier verification results cannot be read: {error}"
         ));
     }
-    if inventory.keeps_damaged_results || inventory.is_single_label || stamp?.verified.is_none() {
+    // They may be the only trace of wrong rows, so a schedule leaves the decision to an operator.
+    let is_scheduled = inventory.baseline.is_some();
+    if is_scheduled || inventory.is_single_label || stamp?.verified.is_none() {
         return None;
     }
     health.discard_corrupt();

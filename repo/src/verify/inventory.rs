@@ -44,7 +44,6 @@ pub struct Inventory {
     pub(super) is_part_of_label: bool,
     /// Whether it is for a job of a continuous verification that reads only a share of the packs.
     pub(super) is_part_of_pass: bool,
-    pub(super) keeps_damaged_results: bool,
     /// Each snapshot and when it was committed.
     pub(super) snapshots: BTreeMap<SnapshotId, u64>,
     /// Findings about objects other than packs.
@@ -76,11 +75,6 @@ pub(super) enum Purpose<'a> {
 }
 
 impl Inventory {
-    /// Makes the conclusion report corrupt health records, even if it has read enough to replace them.
-    pub fn keep_damaged_results(&mut self) {
-        self.keeps_damaged_results = true;
-    }
-
     /// Whether the heads of the segments that it has not read may come from the cache.
     pub(super) fn trust(&self) -> shelf::Source {
         if self.is_single_label || self.baseline.is_some() { shelf::Source::Known } else { shelf::Source::Storage }
@@ -169,7 +163,10 @@ impl Repository {
     pub(super) fn corrupt_health_records(&self, health: &Health) -> Vec<Finding> {
         let finding = |name| Finding {
             object: self.layout.health_record(name),
-            problem: "earlier verification results are lost; a full VERIFY REPOSITORY replaces them".to_owned(),
+            problem:
+                "earlier verification results are lost, with any record of wrong rows. After a recovery, first hold \
+                      the snapshots that you need. A full VERIFY REPOSITORY replaces the results"
+                    .to_owned(),
             ..Finding::default()
         };
         health.corrupt.iter().map(finding).collect()

@@ -120,10 +120,6 @@ impl SnapshotHead {
         self.others.iter().any(|object| object.kind == ObjectKind::Info)
     }
 
-    pub(super) fn known_jobs(&self) -> impl Iterator<Item = PackPrefix> {
-        self.jobs.as_deref().unwrap_or_default().iter().copied().chain(self.segment)
-    }
-
     pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
         self.jobs.as_ref().is_none_or(|own| own.iter().any(|job| jobs.contains(job)))
     }

@@ -8,7 +8,7 @@
 //! drop is not mistaken for damage.
 //!
 //! Modules, bottom to top: `request`, `hasher` | `baseline`, `report`, `check`, `metadata` | `drills`,
-//! `references`, `rotation`, `unread` | `segments` | `inventory`, `impact`, `rebuild` | `archive` |
+//! `references`, `rotation`, `unread`, `used_packs` | `segments` | `inventory`, `impact`, `rebuild` | `archive` |
 //! `conclusion`, `quick`, `second_copy`.
 
 mod archive;
@@ -29,6 +29,7 @@ mod rotation;
 mod second_copy;
 mod segments;
 mod unread;
+mod used_packs;
 mod wrong_rows;
 
 pub use crate::format::health::{Mark, PackDamage, WrongRows};
@@ -40,6 +41,7 @@ pub use references::SelectedPack;
 pub use report::{Finding, Report};
 pub(crate) use report::{MISSING, NOT_STORED};
 pub use request::{Depth, Request, Scope, Selection, Verified};
+pub(crate) use used_packs::UsedPacks;
 pub use wrong_rows::StoredMarks;
 
 use crate::repository::Repository;

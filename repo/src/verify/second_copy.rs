@@ -3,14 +3,13 @@
 use super::check::{PackContents, Tail};
 use super::references::Window;
 use super::report::damage_of;
-use super::request::{Scope, Selection};
+use super::request::Selection;
 use crate::format::health::PackDamage;
 use crate::format::info::SnapshotInfo;
-use crate::format::layout::{PackId, PackPrefix};
+use crate::format::layout::PackId;
 use crate::format::pack::BlobEntry;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
-use crate::repository::shelf;
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use coffer_store::ByteStream;
@@ -54,12 +53,6 @@ impl Repository {
             }
         }
         Ok(window.into_packs().map(|pack| pack.contents).collect())
-    }
-
-    /// The jobs whose packs the readable snapshots are known to use.
-    pub(crate) async fn used_jobs(&self) -> Result<BTreeSet<PackPrefix>> {
-        let (heads, _) = self.heads(&Scope::Repository, shelf::Source::Known).await?;
-        Ok(heads.iter().flat_map(|head| head.known_jobs()).collect())
     }
 
     /// Refills a pack's lost blobs from the same pack in `copy`, through temporary files in the directory `scratch`.

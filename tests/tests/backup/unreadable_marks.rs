@@ -26,7 +26,9 @@ async fn after_an_import_retention_waits_until_the_operator_replaces_damaged_res
         }
         assert!(db.labels_in("d").await?.contains(&right), "{repository}");
         let plan = format!("{:?}", db.sql().table("EXPLAIN BACKUP SCHEDULE d").await?);
-        assert!(plan.contains("VERIFY REPOSITORY"), "{plan}");
+        assert!(plan.contains("hold the snapshots"), "{plan}");
+        let schedule = db.sql().query("SHOW BACKUP SCHEDULES").await?.remove(0);
+        assert!(schedule.get("LastError").contains("hold the snapshots"), "{schedule:?}");
 
         let job = drill(&db, &format!("VERIFY REPOSITORY {repository}")).await?;
         assert!(job.get("Warnings").contains("wrong rows"), "{job:?}");

@@ -47,11 +47,6 @@ pub(crate) fn has_source(marks: &StoredMarks, source: Source<'_>) -> Result<bool
     }
 }
 
-/// Whether a recovery may have lost findings, so that only the repositories have them.
-pub(crate) fn may_have_lost_findings(state: &State) -> bool {
-    state.recovery.epoch() != 0 || !state.extensions().predecessors.is_empty()
-}
-
 /// The marks in one repository whose finding the metadata lacks, because another cluster ran the drill or older metadata was
 /// imported.
 pub(crate) struct Marks {
@@ -120,7 +115,7 @@ impl Marks {
 pub(crate) async fn learn_lost(context: &Context, repository: RepositoryId, open: &Repository) -> Result<()> {
     let state = context.meta.view(State::clone);
     let predecessors = &state.extensions().predecessors;
-    if !may_have_lost_findings(&state) {
+    if state.recovery.epoch() == 0 && predecessors.is_empty() {
         return Ok(());
     }
     let mut marks = Marks::read(&state, repository, open).await?;

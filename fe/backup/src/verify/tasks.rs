@@ -49,10 +49,6 @@ impl Verifying {
             Some(_) => repository.inventory_of_turn(&request::of(&job.spec), from, completed_pass(&job)).await?,
             None => repository.inventory(&request::of(&job.spec), from).await?,
         };
-        // Damaged results may be the only trace of wrong rows, so an operator must decide to replace them.
-        if job.schedule().is_some() && runner.context.meta.view(wrong_rows::may_have_lost_findings) {
-            inventory.keep_damaged_results();
-        }
         let wanted = all_backends(runner).len() * TASKS_PER_BACKEND;
         let packs = std::mem::take(&mut inventory.packs);
         let split = batches::split(packs, wanted, |pack| (pack.contents.bytes, pack.contents.blobs.len()));

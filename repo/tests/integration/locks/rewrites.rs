@@ -6,6 +6,8 @@ use crate::verify::fixture::{Fixture, Replica, everything, run_job, store_of};
 use coffer_repo::{Credential, ObjectLock, Repository};
 use coffer_stdx::Error;
 use coffer_store::faulty::Faulty;
+use coffer_store::lock::LockMode::Governance;
+use coffer_store::lock::Retention;
 use coffer_store::{PutOptions, Store, from_bytes};
 use std::sync::Arc;
 
@@ -151,4 +153,65 @@ async fn the_golden_marker_of_a_rewrite_is_still_read() {
     }
     worm.copy_or_verify(&source, false).await;
     assert_eq!(worm.locked_until(pack), worm.locked_until("/__repo_info"));
+}
+
+#[tokio::test]
+async fn a_repair_locks_its_pack_although_the_repo_info_has_lost_its_lock() {
+    let (fixture, source) = source().await;
+    let worm = Worm::of(&source, None).await;
+    let (path, until_ms) = worm.spoil("/packs/", false).await;
+    let info = "__coffer_repository_worm/__repo_info";
+    worm.bucket.put(info, worm.bucket.get(info, None).await.unwrap(), PutOptions::default()).await.unwrap();
+    let repository = &worm.target.clone().with_object_lock(None);
+    run_job(&worm.target, &everything(), &Replica { repository, sources: &fixture.sources }).await.unwrap();
+    assert!(worm.locked_until(&path) >= until_ms && worm.locked_until(info) >= until_ms);
+}
+
+#[tokio::test]
+async fn a_long_governance_lock_does_not_become_a_long_compliance_lock() {
+    let (_, source) = source().await;
+    for part in ["/packs/", "/__meta_", "/__info_"] {
+        for (is_lost, is_killed) in [(false, false), (false, true), (true, false), (true, true)] {
+            let labels = ["s0".to_owned()];
+            let mut worm = Worm::of(&source, Some(&labels)).await;
+            let (path, until_ms) = worm.spoil(part, is_lost).await;
+            worm.target = worm.target.with_object_lock(Some(ObjectLock::new(HOUR_MS, true)));
+            if is_killed {
+                copy(&source, &worm.killed_after(&path), Some(&labels)).await.unwrap_err();
+            }
+            assert_eq!(copy(&source, &worm.target, None).await.unwrap().error(), None);
+            assert!(worm.locked_until(&path) > 0);
+            for (path, lock) in worm.bucket.locks("/packs/").into_iter().chain(worm.bucket.locks("/__ss_")) {
+                assert!(lock.mode == Governance || lock.until_ms < until_ms, "{path} {part} {is_lost} {is_killed}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_healed_object_of_the_archive_is_locked_as_long_as_its_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, _) = crate::archive::write(dir.path()).await;
+    for part in [&format!("/archive/{}/packs/", crate::sample::PREFIX), "/records/0000000001"] {
+        let worm = Worm::of(&source, None).await;
+        for (path, lock) in worm.bucket.locks("/archive/") {
+            worm.bucket.lock(&path, Retention { until_ms: lock.until_ms + HOUR_MS, ..lock }).await.unwrap();
+        }
+        let (path, until_ms) = worm.spoil(part, true).await;
+        copy(&source, &worm.killed_after(&path), None).await.unwrap_err();
+        worm.copy_or_verify(&source, true).await;
+        assert!(worm.locked_until(&path) >= until_ms, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_verification_locks_the_info_that_a_killed_copy_has_healed_and_does_not_warn() {
+    let (_, source) = source().await;
+    for is_lost in [false, true] {
+        let worm = Worm::of(&source, None).await;
+        let (path, until_ms) = worm.spoil("/__info_", is_lost).await;
+        copy(&source, &worm.killed_after(&path), None).await.unwrap_err();
+        assert_eq!(run_job(&worm.target, &everything(), &worm.target).await.unwrap().warnings, [""; 0]);
+        assert!(worm.locked_until(&path) >= until_ms);
+    }
 }

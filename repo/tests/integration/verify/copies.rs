@@ -2,7 +2,7 @@
 
 use crate::verify::fixture::{Fixture, LABELS, Objects, everything, id, objects_of, store_of};
 use coffer_repo::copy::{Copier, Leases, LocalMover, Report};
-use coffer_repo::verify::PackContents;
+use coffer_repo::verify::{PackContents, Stamp, Verified};
 use coffer_repo::{Credential, Remover, Repository};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::faulty::Faulty;
@@ -248,4 +248,36 @@ async fn skip_a_staged_snapshot(next_label: &str, is_new_process: bool) {
     assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{next_label}, {is_new_process}");
     target.prune(&Default::default(), false).await.unwrap();
     assert_eq!(target.snapshots().await.unwrap().len(), usize::from(next_label == "s2"));
+}
+
+#[tokio::test]
+async fn a_copy_heals_a_damaged_guard() {
+    let fixture = Fixture::new(false).await;
+    let mut objects = fixture.objects.clone();
+    *objects.iter_mut().find(|(path, _)| path.contains(".4294967295.")).unwrap().1 = "damage".into();
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    let target = fixture.open(store_of(&objects).await).await.unwrap();
+    assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
+    assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, []);
+}
+
+async fn with_damaged_results() -> Repository {
+    let mut fixture = Fixture::new(false).await;
+    fixture.objects.insert(format!("__coffer_repository_r/verification/{}", "0".repeat(64)), "damage".into());
+    fixture.open(store_of(&fixture.objects).await).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_copy_warns_if_the_marks_of_its_source_are_unreadable() {
+    let report = copy(&with_damaged_results().await, &empty(&Credential::None).await, None).await.unwrap();
+    assert!(report.warnings.concat().contains("wrong rows"), "{report:?}");
+}
+
+#[tokio::test]
+async fn a_scheduled_verification_leaves_damaged_results_to_the_operator() {
+    let (repository, verified) = (with_damaged_results().await, Some(Verified { since_ms: 7, committed_ms: u64::MAX }));
+    let inventory = repository.inventory_of_turn(&everything(), 0, verified).await.unwrap();
+    repository.conclude(&inventory, [].into(), &repository, Some(Stamp { checked_ms: 7, verified })).await.unwrap();
+    assert!(repository.verify(&everything(), &()).await.unwrap().findings[0].problem.contains("hold"));
+    assert_eq!(repository.verify_and_record(&everything(), &()).await.unwrap().findings, []);
 }
