@@ -31,7 +31,7 @@ pub(super) struct Snapshot {
     pub(super) is_present: bool,
     /// Whether its objects are written without looking for them first.
     is_new: bool,
-    /// Whether the target has its info or its meta, so that it may have been locked there.
+    /// Whether the target has some of its objects, so that it may have been locked there.
     may_have_locks: bool,
     /// Whether it is present with damaged metadata.
     pub(super) is_damaged: bool,
@@ -67,7 +67,7 @@ impl Snapshot {
                 snapshot = snapshot.variant_in(target, &found).await?;
             }
             snapshot.is_present |= found.kind == ObjectKind::Info;
-            snapshot.may_have_locks |= matches!(found.kind, ObjectKind::Info | ObjectKind::Meta);
+            snapshot.may_have_locks = true;
         }
         snapshot.references = source.references_in(&snapshot.info).await?;
         snapshot.is_damaged = snapshot.is_present && !snapshot.has_intact_metadata(target).boxed().await?;

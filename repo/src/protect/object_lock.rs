@@ -233,7 +233,9 @@ impl Repository {
             stored => stored?,
         }
         self.record_object_lock().await?;
-        self.lock_shared(&self.layout.repo_info(), retention).await?;
+        let longest_ms =
+            self.missing_lock_of_repo_info().await?.map_or(0, |lost| lost.until_ms).max(retention.until_ms);
+        self.lock_shared(&self.layout.repo_info(), Retention { until_ms: longest_ms, ..retention }).await?;
         if self.is_encrypted() {
             for (path, _) in read_keys(&*self.store, &self.layout).await? {
                 // Ignore a key object that a concurrent passphrase change removed. That change gives the new key object

@@ -86,16 +86,17 @@ impl Repository {
     /// Locks the objects of the markers that `health` lists, and `__repo_info`. Without `may_write`, it only checks them.
     pub(crate) async fn finish_rewrites(&self, health: &Health, may_write: bool) -> Result<MissingLocks> {
         let mut missing = MissingLocks::default();
-        let of_repo_info = unless_transient(self.missing_lock_of_repo_info().await)?.unwrap_or(None);
+        let of_repo_info = self.missing_lock_of_repo_info().await?;
         if health.rewrites.is_empty() && of_repo_info.is_none() {
             return Ok(missing);
         }
         if self.hides_locks().await? {
-            missing.warning = Some(
-                "Repaired objects may lack their Object Lock, because these credentials cannot see locks. Grant them the \
-                 permissions for Object Lock, and run VERIFY REPOSITORY"
-                    .to_owned(),
-            );
+            let problem = "repaired objects may be unlocked, because these credentials cannot see locks. Grant them the \
+                           permissions for Object Lock, and run VERIFY REPOSITORY";
+            match may_write && self.unless_adopted::<()>(Err(Error::denied(problem))).is_err() {
+                true => _ = missing.refused.insert(self.layout.root().to_owned(), Error::denied(problem)),
+                false => missing.warning = Some(format!("Object Lock was not checked: {problem}")),
+            }
             return Ok(missing);
         }
         let probed = if may_write { unless_transient(self.probe_clock().await)?.ok() } else { None };
@@ -170,14 +171,5 @@ impl Repository {
         };
         let is_missing = self.exists(&path).await? && !self.lock_state(&path).await?.retention.is_some_and(suffices);
         Ok(is_missing.then_some((path, lock)))
-    }
-
-    /// The lock that `__repo_info` lacks. Any writer may recreate that object, without a marker.
-    async fn missing_lock_of_repo_info(&self) -> Result<Option<Retention>> {
-        let path = self.layout.repo_info();
-        if self.object_lock.is_none() || self.locked_until(&path).await?.is_some() || !self.exists(&path).await? {
-            return Ok(None);
-        }
-        self.required_lock(&path).await
     }
 }

@@ -163,6 +163,8 @@ fn verdict(job: &VerifyJob) -> String {
         "take a new backup, or heal it with COPY SNAPSHOT from another repository"
     } else if any("archive") {
         "see SHOW ARCHIVE for the times that can be restored"
+    } else if any("verification") {
+        "after a recovery, hold the snapshots that you need; then run VERIFY REPOSITORY"
     } else {
         "run VERIFY REPOSITORY"
     };

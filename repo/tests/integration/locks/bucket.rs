@@ -24,6 +24,7 @@ pub(super) struct Bucket {
 #[derive(Debug, Default)]
 pub(super) struct Settings {
     pub(super) has_default_retention: bool,
+    pub(super) hides_locks: bool,
     /// Objects with this in their path cannot be locked.
     pub(super) refused: Option<&'static str>,
 }
@@ -86,11 +87,16 @@ impl Store for Bucket {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         self.objects.stat(path).await?;
-        Ok(LockState { retention: self.locks.lock().unwrap().get(path).copied(), legal_hold: false })
+        let is_visible = !self.settings.lock().unwrap().hides_locks;
+        Ok(LockState {
+            retention: self.locks.lock().unwrap().get(path).copied().filter(|_| is_visible),
+            legal_hold: false,
+        })
     }
 
     async fn lock_support(&self, path: &str) -> Result<LockSupport> {
-        self.objects.stat(path).await.map(|_| LockSupport::Visible)
+        self.objects.stat(path).await?;
+        Ok(if self.settings.lock().unwrap().hides_locks { LockSupport::Hidden } else { LockSupport::Visible })
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {

@@ -108,7 +108,8 @@ async fn a_present_snapshot_that_cannot_be_locked_is_no_longer_listed_as_ok() {
 #[tokio::test]
 async fn a_default_retention_on_the_info_is_not_taken_for_the_lock() {
     let pair = Pair::new().await;
-    *pair.bucket.settings.lock().unwrap() = Settings { has_default_retention: true, refused: Some("/__info_") };
+    *pair.bucket.settings.lock().unwrap() =
+        Settings { has_default_retention: true, refused: Some("/__info_"), ..Settings::default() };
     assert_eq!(failed(&pair.copy(Governance, Some("s0")).await), ["s0"]);
     pair.bucket.settings.lock().unwrap().refused = None;
     assert_eq!(failed(&pair.copy(Governance, Some("s0")).await), [""; 0]);

@@ -215,3 +215,31 @@ async fn a_verification_locks_the_info_that_a_killed_copy_has_healed_and_does_no
         assert!(worm.locked_until(&path) >= until_ms);
     }
 }
+
+#[tokio::test]
+async fn a_repair_fails_if_it_must_lock_and_cannot_see_locks() {
+    let (fixture, source) = source().await;
+    let worm = Worm::of(&source, None).await;
+    let (path, until_ms) = worm.spoil("/packs/", false).await;
+    worm.bucket.settings.lock().unwrap().hides_locks = true;
+    let replica = Replica { repository: &worm.target, sources: &fixture.sources };
+    assert_eq!(run_job(&worm.target, &everything(), &replica).await.unwrap().damaged_objects, 1);
+    worm.bucket.settings.lock().unwrap().hides_locks = false;
+    worm.copy_or_verify(&source, true).await;
+    assert!(worm.locked_until(&path) >= until_ms);
+}
+
+#[tokio::test]
+async fn a_shorter_period_does_not_shorten_the_lock_of_what_was_lost() {
+    let (_, source) = source().await;
+    for parts in [&["/__meta_", "/__info_"][..], &["/__repo_info"]] {
+        let (mut worm, mut lost) = (Worm::of(&source, Some(&["s0".to_owned()])).await, Vec::new());
+        for part in parts {
+            lost.push(worm.spoil(part, true).await);
+        }
+        let reopened = Repository::create_with(worm.bucket.clone(), "worm", 1, &Credential::None).await.unwrap().0;
+        worm.target = reopened.with_object_lock(Some(ObjectLock::new(HOUR_MS, false)));
+        worm.copy_or_verify(&source, false).await;
+        assert!(lost.iter().all(|(path, until_ms)| worm.locked_until(path) >= *until_ms), "{parts:?}");
+    }
+}
