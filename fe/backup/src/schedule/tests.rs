@@ -572,3 +572,15 @@ fn the_last_whole_snapshot_outlasts_those_that_lack_tablets() {
     let listed: Vec<Listed> = (1..=8).map(run).collect();
     assert_eq!(expired(&listed, 8, &[(Period::Run, 2)], "UTC").unwrap(), [1, 2, 4, 6]);
 }
+
+#[test]
+fn inherited_snapshots_that_a_fast_clock_has_numbered_do_not_push_out_newer_ones() {
+    // Runs 1 to 3 lie between the recovery and ADOPT SNAPSHOTS, which makes the numbers continue after 102.
+    let runs = [(100, 1), (101, 2), (102, 3), (1, 4), (2, 5), (3, 6), (103, 7)];
+    let mut listed = runs.map(|(sequence, day)| snapshot(sequence, day * DAY));
+    listed[..3].iter_mut().for_each(|one| one.summary.as_mut().unwrap().cluster_id = "lost".to_owned());
+    for period in [Period::Run, Period::Day] {
+        let gone = expired(&listed, 103, &[(period, 3)], "UTC").unwrap();
+        assert!(!gone.contains(&2) && !gone.contains(&3) && !gone.is_empty(), "{gone:?}");
+    }
+}

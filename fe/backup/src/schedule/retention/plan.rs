@@ -162,11 +162,13 @@ impl Plan {
             return plan;
         };
         plan.keep(&Reason::LaterRun, later_runs);
-        for (period, count) in rules.policy {
-            plan.keep(&Reason::Rule(*period), &selected_by_rule(series, *period, *count, rules.zone));
-        }
-        for (reason, ground) in GROUNDS {
-            plan.keep(&reason, &ground(series, rules));
+        for series in [Some(series), order_by_date(series).as_deref()].into_iter().flatten() {
+            for (period, count) in rules.policy {
+                plan.keep(&Reason::Rule(*period), &selected_by_rule(series, *period, *count, rules.zone));
+            }
+            for (reason, ground) in GROUNDS {
+                plan.keep(&reason, &ground(series, rules));
+            }
         }
         plan
     }
@@ -282,6 +284,18 @@ fn split_off_later_runs<'a>(
     rules: Rules<'_>,
 ) -> Option<(&'a [&'a Candidate], &'a [&'a Candidate])> {
     Some(all.split_at(all.iter().position(|one| is_of_run(one, rules.newest) && one.is_intact())?))
+}
+
+/// The other possible order of the runs. A clock that was once ahead leaves high numbers behind. If a recovery loses them, the
+/// runs until ADOPT SNAPSHOTS get lower numbers than older ones, and only their dates show that they are newer.
+fn order_by_date<'a>(series: &[&'a Candidate]) -> Option<Vec<&'a Candidate>> {
+    let mut dated = Vec::from_iter(series.iter().copied().filter(|one| one.time_ms <= series[0].time_ms));
+    let newest_first = |one: &&Candidate| std::cmp::Reverse(one.time_ms);
+    if !series.iter().any(|one| one.may_be_misnumbered) || dated.iter().is_sorted_by_key(newest_first) {
+        return None;
+    }
+    dated.sort_by_key(newest_first);
+    Some(dated)
 }
 
 pub(super) fn is_of_run(one: &Candidate, run: &Success) -> bool {

@@ -22,6 +22,8 @@ pub struct Candidate {
     pub(super) role: Role,
     /// The number of its run. Later runs have higher numbers, whatever the clock says.
     pub(super) sequence: u64,
+    /// Whether a recovery may have set the numbers back, so that they do not give the order of all runs.
+    pub(super) may_be_misnumbered: bool,
     pub(super) time_ms: u64,
     pub(super) date: Date,
     pub(super) integrity: Integrity,
@@ -120,6 +122,7 @@ fn candidate(
         own_database: (summary.cluster_id == state.cluster_id).then_some(DbId(summary.database_id)),
         role,
         sequence: sequence(point),
+        may_be_misnumbered: state.recovery.epoch() != 0 || summary.cluster_id != state.cluster_id,
         time_ms: point.start_ms,
         date,
         integrity: match point.damage {
