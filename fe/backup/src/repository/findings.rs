@@ -98,6 +98,16 @@ impl Findings {
         }
     }
 
+    /// The objects of a snapshot that was dropped while it was read are missing, but that is no damage.
+    async fn forget_dropped(&mut self, open: &coffer_repo::Repository) {
+        for id in Vec::from_iter(self.damaged_snapshots.keys().cloned()) {
+            let presence = within("the repository", open.check_not_dropped(&id).boxed()).await;
+            if presence.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict)) {
+                self.damaged_snapshots.remove(&id);
+            }
+        }
+    }
+
     /// Stores markers and damage in the repository, so that no listing shows those points as OK. Logs each gap, so that
     /// health reports it and the schedule takes a snapshot. Makes no request if nothing was found.
     pub(crate) async fn record(
@@ -106,6 +116,7 @@ impl Findings {
         repository: &Repository,
         open: &coffer_repo::Repository,
     ) -> Result<Recorded> {
+        self.forget_dropped(open).await;
         let (mut recorded, mut writes) = (Recorded::default(), Vec::new());
         if !repository.read_only {
             for database in &mut self.replayed {
