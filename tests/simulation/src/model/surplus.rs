@@ -99,9 +99,17 @@ impl<'a> Series<'a> {
             ),
             (!model.knows_series_of(newest), "a rename leaves open which snapshots compete"),
             (self.schedule.revived_ms > Some(self.since_ms()), "no run has followed ADOPT SNAPSHOTS"),
+            (self.may_be_dropped(), "the database may have been dropped before its last pass"),
             (newest.info.is_partial, "the newest snapshot lacks tablets"),
         ];
         doubts.into_iter().find_map(|(applies, why)| applies.then_some(why))
+    }
+
+    /// FOR ALL DATABASES expires no snapshot of a dropped database.
+    fn may_be_dropped(&self) -> bool {
+        let was_dropped =
+            |(_, name)| self.model.was_sent(self.schedule.cluster, &format!("DROP DATABASE {name}"), self.since_ms());
+        self.schedule.is_for_all && self.newest().scheduled().is_some_and(was_dropped)
     }
 
     /// Retention then keeps what its rules select under either clock.
@@ -222,7 +230,11 @@ impl<'a> Series<'a> {
         }));
         runs.sort_by_key(|one| one.info.taken_ms);
         let (before, after) = runs.split_at(runs.partition_point(|one| one.info.taken_ms < next.info.taken_ms));
-        let intervals = after.windows(2).map(|pair| pair[1].info.taken_ms.saturating_sub(pair[0].written_ms));
+        // A loss does not age while the snapshot that records its age is gone.
+        let intervals = after
+            .windows(2)
+            .filter(|pair| !pair[0].drop_sent())
+            .map(|pair| pair[1].info.taken_ms.saturating_sub(pair[0].written_ms));
         let is_recent = intervals.filter(|ms| *ms < LONG_JUMP_MS).sum::<u64>() < KEEP_AFTER_LOSS_MS + MAX_SKEW_MS;
         // The run that found the loss may be a later one, if those between failed or could not count their rows.
         let compared = after
@@ -274,8 +286,10 @@ impl<'a> Series<'a> {
 
     /// The folders of the segments that nothing keeps. `None` if the series has no archive, or a damaged one.
     pub(crate) fn surplus_segments(&self) -> Option<Vec<&'a str>> {
-        let (model, repository, since_ms, segments) =
+        let (model, repository, since_ms, mut segments) =
             (self.model, self.newest().repository, self.since_ms(), self.segments_of(self.newest()));
+        // If the answer to its write was lost, the cluster still takes the segment before it to be open.
+        segments.pop_if(|last| model.storms.disturbed(last.object.written_ms, last.object.written_ms));
         if model.damage_of_points(repository, model.database_of(&self.newest().label)?, 0).is_some() {
             return None;
         }

@@ -72,6 +72,12 @@ impl Operator<'_> {
                 seen_ms: now(),
             }));
             Check::DamageReal.passed();
+        } else if labels.is_empty()
+            && entry["problem"].as_str().is_some_and(|text| text.contains("only an unreadable snapshot"))
+            && model.damage_in(repository, 0).any(|one| one.is_in_pack() && names(entry, one))
+            && model.damage_in(repository, began_ms).any(|one| one.path.starts_with("__ss_"))
+        {
+            Check::DamageReal.excuse("a repaired pack stays suspect while a snapshot is unreadable");
         } else if model.was_full_since(0) && object.contains("/__info_") && model.snapshots.iter().any(is_removed) {
             model.has_other_damage = true;
             Check::DamageReal.excuse("it is the remains of a removal on full storage");
