@@ -174,10 +174,12 @@ impl Plan {
     }
 
     /// Keeps the snapshots whose segments are pending, back to the last one at or before `horizon_ms`.
-    pub(super) fn keep_for_pending_segments(&mut self, horizon_ms: u64, is_pending: impl Fn(&Candidate) -> bool) {
+    pub(crate) fn keep_for_pending_segments(&mut self, horizon_ms: u64, is_pending: impl Fn(&Candidate) -> bool) {
         let pending = self.decisions.iter().map(|(one, _)| one).filter(|one| is_pending(one));
-        let first = pending.filter(|one| one.is_intact() && one.time_ms <= horizon_ms).map(|one| one.sequence).max();
-        self.keep_if(&Reason::AwaitsSegment, |one| is_pending(one) && Some(one.sequence) >= first);
+        let before = pending.filter(|one| one.is_intact() && one.time_ms <= horizon_ms);
+        let (sequence, time_ms) = before.map(|one| (one.sequence, one.time_ms)).max().unwrap_or_default();
+        let may_follow = |one: &Candidate| one.sequence >= sequence || one.may_be_misnumbered && one.time_ms > time_ms;
+        self.keep_if(&Reason::AwaitsSegment, |one| is_pending(one) && may_follow(one));
     }
 
     /// Keeps a *base* for every change of an archive within the window: an intact snapshot that leads to it. `runs`

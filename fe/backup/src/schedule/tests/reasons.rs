@@ -104,3 +104,16 @@ async fn a_snapshot_that_is_marked_as_misdated_does_not_displace_the_one_that_a_
     open.store_markers(points.new_markers()).await.unwrap();
     assert_eq!(expiring().await, [id(0)]);
 }
+
+#[test]
+fn pending_segments_keep_their_snapshots_although_a_recovery_has_set_the_numbers_back() {
+    let runs = [(100, 1), (101, 2), (1, 3), (2, 4), (102, 5)];
+    let mut state = cluster(1);
+    adopt(&mut state, runs.map(|(sequence, _)| (sequence.to_string(), sequence)).into());
+    let mut listed = runs.map(|(sequence, day)| snapshot(sequence, day * DAY));
+    listed.iter_mut().for_each(|one| one.summary.as_mut().unwrap().cluster_id = "lost".to_owned());
+    let series = retention::series(&state, record(&state), listed.into());
+    let mut plan = plan(&series["d0"], 102, &[(Period::Run, 1)], &Tally::default(), 0);
+    plan.keep_for_pending_segments(2 * DAY, |_| true);
+    assert_eq!(Vec::from_iter(plan.expiring().map(|one| one.id.label())), ["100"]);
+}
