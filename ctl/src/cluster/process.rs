@@ -55,9 +55,9 @@ impl Identity {
 
     /// Wait up to `limit` for the process to exit; returns whether it did.
     pub(crate) async fn ended_within(self, limit: Duration) -> bool {
-        let deadline = Instant::now() + limit;
+        let began = Instant::now();
         while self.is_running() {
-            if Instant::now() >= deadline {
+            if began.elapsed() >= limit {
                 return false;
             }
             tokio::time::sleep(POLL).await;

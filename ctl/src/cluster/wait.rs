@@ -6,6 +6,9 @@ use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+/// A longer timeout is cut to this, because it could overflow an `Instant`.
+const MAX_WAIT: Duration = Duration::from_secs(u32::MAX as u64);
+
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Limit {
     Total(Duration),
@@ -27,7 +30,7 @@ impl Wait {
             let seen = path.metadata().map_or(0, |log| log.len());
             (name, path, seen)
         };
-        Wait { limit, deadline: now + time, logs: logs.into_iter().map(at_end).collect() }
+        Wait { limit, deadline: now + time.min(MAX_WAIT), logs: logs.into_iter().map(at_end).collect() }
     }
 
     /// The progress that has been reported since the last call. It may move the deadline.
@@ -58,6 +61,12 @@ impl Wait {
 mod tests {
     use super::*;
     use std::io::Write;
+
+    #[test]
+    fn the_largest_timeout_is_accepted() {
+        let now = Instant::now();
+        assert!(Wait::new(Limit::Total(Duration::MAX), [], now).deadline > now + Duration::from_secs(86_400));
+    }
 
     #[test]
     fn only_new_progress_extends_the_wait_and_never_a_given_timeout() {
