@@ -113,7 +113,7 @@ impl Repository {
                 if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
                     && !database.unreadable_bases.contains_key(&base) =>
             {
-                self.check_there().await?;
+                self.check_snapshot_there(&base).await?;
                 database.add_unreadable_snapshot(base, error.message());
                 return Ok(None);
             }

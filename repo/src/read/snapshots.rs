@@ -211,6 +211,19 @@ impl Repository {
         Ok(self.objects_of(snapshot).await?.iter().any(|object| object.kind == ObjectKind::Info))
     }
 
+    /// Fails if the snapshot has been dropped or the repository is unmounted. Call it before reporting an unreadable
+    /// object as damage. A `__drop_` marker alone does not count, because a drop deletes nothing before the info.
+    pub async fn check_snapshot_there(&self, snapshot: &SnapshotId) -> Result<()> {
+        let has_info = self.has_info(snapshot).await?;
+        self.check_there().await?;
+        if has_info {
+            return Ok(());
+        }
+        Err(Error::not_found(format!(
+            "snapshot {snapshot} does not exist any more, because it was removed while it was being read; see SHOW SNAPSHOT"
+        )))
+    }
+
     /// The objects in the folder of a label, except the dummy manifest parts of `protect::guard`.
     pub(crate) async fn folder(&self, label: &str) -> Result<Folder> {
         self.listing(label).await.map(without_guards)

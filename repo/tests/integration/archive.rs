@@ -188,6 +188,30 @@ async fn a_record_that_the_storage_refuses_to_deliver_is_not_damaged() {
 }
 
 #[tokio::test]
+async fn a_meta_that_goes_during_a_replay_is_damage_unless_a_drop_has_deleted_the_info() {
+    for is_dropped in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, objects) = (dir.path().to_owned(), write(dir.path()).await.0.objects(&sample::id()).await.unwrap());
+        let info = root.join(&objects.iter().find(|(path, _)| path.contains("/__info_")).unwrap().0);
+        let dropping = coffer_store::faulty::Faulty::new(store(dir.path()), move |call| {
+            if call.operation == "get" && call.path.contains("/__meta_") {
+                fs::write(info.to_str().unwrap().replace("/__info_", "/__drop_"), "").unwrap();
+                is_dropped.then(|| fs::remove_file(&info).unwrap());
+                fs::remove_file(root.join(call.path)).unwrap();
+            }
+            None
+        });
+        let repository = Repository::open(Arc::new(dropping), "golden").await.unwrap();
+        let listed = repository.summaries(vec![sample::id().label().to_owned()]).await.unwrap();
+        let points = repository.recovery_points(&listed, coffer_repo::points::Scope::Named("shop")).await.unwrap();
+        let mut database = points.databases().next().unwrap().clone();
+        let state = repository.best_state(&mut database, START + 50, &|point| point.damage.is_none()).await;
+        assert_eq!(database.has_discovered_damage(), !is_dropped);
+        assert_eq!(state.err().map(|error| error.kind()), is_dropped.then_some(ErrorKind::NotFound));
+    }
+}
+
+#[tokio::test]
 async fn any_flipped_or_missing_byte_of_a_record_ends_the_replay_before_it() {
     let dir = tempfile::tempdir().unwrap();
     let (repository, _) = write(dir.path()).await;

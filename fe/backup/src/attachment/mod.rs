@@ -7,6 +7,7 @@ mod definition;
 pub(crate) mod locate;
 
 use crate::context::Context;
+use crate::repository::findings::Findings;
 use crate::repository::wrong_rows;
 use crate::restore::submit::choose;
 use coffer_fe_cluster::repositories::within;
@@ -21,6 +22,7 @@ use coffer_fe_sql::ast::AttachSnapshot;
 use coffer_proto::ids::DbId;
 use coffer_repo::{Content, Lease, PackPrefix, Repository, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
+use futures::FutureExt;
 use std::time::Duration;
 
 const EXPIRE_AFTER: &str = "expire_after";
@@ -41,7 +43,9 @@ pub async fn attach(context: &Context, statement: &AttachSnapshot) -> Result<Vec
         None => Ok((state.repository(&statement.repository)?.clone(), state.cluster_id.clone())),
     })?;
     let open = within(REPOSITORY, context.open(&repository)).await?;
-    let (info, meta, mut warnings) = within(REPOSITORY, read(&open, statement, timestamp)).await?;
+    let mut findings = Findings::default();
+    let found = within(REPOSITORY, read(&open, statement, timestamp, &mut findings)).await;
+    let (info, meta, mut warnings) = findings.record(context, &repository, &open).boxed().await.and(found)?;
     context.meta.view(|state| wrong_rows::warn_if_known(state, &info, &mut warnings));
     wrong_rows::warn_if_marked(context, &open, &info, &mut warnings).await?;
     let attachment = Attachment {
@@ -119,6 +123,7 @@ async fn read(
     open: &Repository,
     statement: &AttachSnapshot,
     timestamp: Option<&String>,
+    findings: &mut Findings,
 ) -> Result<(SnapshotInfo, SnapshotMeta, Vec<String>)> {
     let label = &statement.label;
     coffer_repo::layout::check_label(label)?;
@@ -141,7 +146,7 @@ async fn read(
         (info.content != Content::All).then(|| format!("snapshot {label} is metadata_only, so its tables are empty")),
     );
     warnings.extend(lacks.map(|lacks| format!("snapshot {label} {lacks}")));
-    open.read_meta(&info).await.map(|meta| (info, meta, warnings))
+    findings.read_meta(open, &info).await.map(|meta| (info, meta, warnings))
 }
 
 /// Drops the database of an attached snapshot. Returns a warning if its lease is still there.

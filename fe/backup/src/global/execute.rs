@@ -4,6 +4,7 @@ use super::{Change, Content, Options, Plan};
 use crate::backup::submit::properties::{lower_keys, none_left, take_purpose};
 use crate::context::Context;
 use crate::log;
+use crate::repository::findings::Findings;
 use crate::repository::weakening::locks;
 use crate::repository::{check_writable, exposure};
 use crate::restore::submit::choose;
@@ -21,6 +22,7 @@ use coffer_fe_sql::ast::{GlobalSnapshot, Properties};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{NewGlobalSnapshot, Origin, SnapshotId};
 use coffer_stdx::time::now_ms;
+use futures::FutureExt;
 
 const REPOSITORY: &str = "the repository";
 
@@ -115,17 +117,18 @@ pub async fn restore(context: &Context, who: &Who, statement: &GlobalSnapshot, e
 /// The snapshot's content, and the id of the cluster that took it.
 async fn read(context: &Context, statement: &GlobalSnapshot, timestamp: Option<&str>) -> Result<(Content, String)> {
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    let label = &statement.label;
-    within(REPOSITORY, async {
-        let open = context.open(&record).await?;
+    let (label, mut findings) = (&statement.label, Findings::default());
+    let open = within(REPOSITORY, context.open(&record)).await?;
+    let reading = async {
         let id = match timestamp {
             Some(timestamp) => SnapshotId::new(label, timestamp)?,
             None => choose::only(&open.snapshots_of(label).await?, label, &record.name)?,
         };
         let info = open.read_info(&id).await?;
-        Ok((open.read_global(&info).await?, info.cluster_id))
-    })
-    .await
+        Ok((findings.read_global(&open, &info).await?, info.cluster_id))
+    };
+    let read = within(REPOSITORY, reading).await;
+    findings.record(context, &record, &open).boxed().await.and(read)
 }
 
 /// Seals the credentials of a plan and gives its schedules their ids.

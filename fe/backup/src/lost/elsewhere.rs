@@ -2,6 +2,7 @@
 
 use super::search::{self, Lost, Searched};
 use crate::context::Context;
+use crate::repository::findings::Findings;
 use crate::repository::flush::flush;
 use crate::repository::points::{self, Listing, READ_TIMEOUT};
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -81,7 +82,7 @@ async fn search_in(
         let found = source.versions.iter().filter(|(_, version)| **version > Some(FIRST_VERSION));
         objections.extend(found.map(|(tablet, _)| (*tablet, text.clone())));
     }
-    for (tablet, snapshot) in abandoned.into_iter().chain(before_recovery(listing, database, lost).await?) {
+    for (tablet, snapshot) in abandoned.into_iter().chain(before_recovery(context, listing, database, lost).await?) {
         let text = format!(
             "Repository {name} has their table from before a recovery, as in snapshot {}; RESTORE the table",
             snapshot.label()
@@ -114,6 +115,7 @@ async fn search_in(
 /// The tablets whose partitions are in the last backup of the cluster from which RESTORE ALL DATABASES took the database.
 /// Their ids differ there, so they are matched by name.
 async fn before_recovery(
+    context: &Context,
     listing: &Listing,
     database: &Database,
     lost: &[Lost<'_>],
@@ -121,19 +123,18 @@ async fn before_recovery(
     let from = listing.state.extensions().recovered.get(&database.id);
     let mut points =
         from.and_then(|from| listing.points.database(&from.cluster_id, from.database_id)).cloned().unwrap_or_default();
-    let newest = listing.open.best_state(&mut points, u64::MAX, &|_| true).boxed();
-    let Some((point, located)) = within_more("the repository", READ_TIMEOUT, newest).await? else {
-        return Ok(Vec::new());
+    let (open, mut findings) = (&listing.open, Findings::default());
+    let reading = async {
+        let Some((point, located)) = open.best_state(&mut points, u64::MAX, &|_| true).await? else { return Ok(None) };
+        let meta = match located {
+            Some(located) => located.meta,
+            None => findings.read_meta(open, &open.read_info(&point.snapshot).await?).await?,
+        };
+        Ok(Some((point, meta)))
     };
-    let meta = match located {
-        Some(located) => located.meta,
-        None => {
-            within("the repository", async {
-                listing.open.read_meta(&listing.open.read_info(&point.snapshot).await?).await
-            })
-            .await?
-        }
-    };
+    let newest = within_more("the repository", READ_TIMEOUT, reading.boxed()).await;
+    findings.add_replay(&listing.state, listing.repository.id, points);
+    let Some((point, meta)) = listing.record(context, findings).await.and(newest)? else { return Ok(Vec::new()) };
     let is_there = |(table, partition, _): &&Lost<'_>| {
         let mut stored = meta.tables.iter().filter(|one| one.name == table.name).flat_map(|one| &one.partitions);
         stored.any(|one| one.name == partition.name && one.visible_version > FIRST_VERSION)

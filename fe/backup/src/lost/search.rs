@@ -77,7 +77,7 @@ pub(super) async fn sources(
     };
     let (mut searched, mut findings) =
         (Searched { points: points.clone(), ..Searched::default() }, Findings::default());
-    let searching = search(context, listing, &mut searched, database.id, lost.to_vec(), is_exhaustive);
+    let searching = search(context, listing, &mut searched, lost.to_vec(), is_exhaustive, &mut findings);
     let outcome = within_more("the repository", READ_TIMEOUT, searching.boxed()).await;
     findings.add_replay(&listing.state, listing.repository.id, searched.points.clone());
     listing.record(context, findings).await.and(outcome).map(|()| searched)
@@ -87,9 +87,9 @@ async fn search(
     context: &Context,
     listing: &Listing,
     searched: &mut Searched,
-    db: DbId,
     mut left: Vec<Lost<'_>>,
     is_exhaustive: bool,
+    findings: &mut Findings,
 ) -> Result<()> {
     let (Searched { sources: found, points, abandoned }, open, mut tried) = (searched, &listing.open, BTreeSet::new());
     let key = |point: &RecoveryPoint| (point.start_ms, point.end_ms, point.is_range(), point.snapshot.clone());
@@ -99,10 +99,11 @@ async fn search(
         };
         let accepts = |point: &RecoveryPoint| point.damage.is_none() && may_have(point) && !tried.contains(&key(point));
         let Some((point, located)) = open.best_state(points, u64::MAX, &accepts).await? else { break };
+        let db = DbId(point.database_id);
         let info = open.read_info(located.as_ref().map_or(&point.snapshot, |located| &located.base)).await?;
         let (meta, archived) = match located {
             Some(Located { meta, point: Some(archived), .. }) => (meta, Some(archived)),
-            _ => (open.read_meta(&info).await?, None),
+            _ => (findings.read_meta(open, &info).await?, None),
         };
         let former_ids = former_ids(&listing.state, &meta, &left);
         let versions = take_matches(&meta, !point.partial && !is_exhaustive, &former_ids, &mut left);

@@ -11,7 +11,7 @@ use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;
 use crate::dating::{Dating, Doubt};
 use crate::global::{self, Change, Content};
-use crate::repository::findings::Findings;
+use crate::repository::findings::{Findings, is_damage};
 use crate::repository::flush::flush;
 use crate::repository::points::{self, Listing};
 use crate::repository::weakening;
@@ -30,9 +30,9 @@ use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, RecoveryPoints};
 use coffer_repo::view::Scope;
-use coffer_repo::{Listed, SnapshotStatus, SnapshotSummary, Stray};
+use coffer_repo::{Listed, Repository, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::time::now_ms;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use databases::{FAIL, Plan, Source, Step, change};
 use futures::FutureExt;
 use std::cmp::Reverse;
@@ -128,7 +128,7 @@ struct Recovery<'a> {
 
 async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &mut Findings) -> Result<Recovery<'a>> {
     let (context, listing, record) = (source.context, source.search.listing, &source.search.listing.repository);
-    let cluster = choose::cluster(read_clusters(listing, options).boxed().await?, &record.name)?;
+    let cluster = choose::cluster(read_clusters(listing, options, findings).boxed().await?, &record.name)?;
     // Placement needs a new leader to have heard from the backends.
     context.live_backends().await;
     let (accounts, mut changes) = plan_accounts(context, who, &cluster, options)?;
@@ -143,7 +143,11 @@ async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &
     Ok(Recovery { accounts, steps, changes })
 }
 
-async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Vec<Cluster<'a>>> {
+async fn read_clusters<'a>(
+    listing: &'a Listing,
+    options: &Options,
+    findings: &mut Findings,
+) -> Result<Vec<Cluster<'a>>> {
     let mut clusters: BTreeMap<&str, Cluster<'a>> = BTreeMap::new();
     let (open, points) = (&listing.open, &listing.points);
     let misdated: BTreeSet<_> =
@@ -163,11 +167,6 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
         }
     }
     let mut clusters: Vec<Cluster<'a>> = clusters.into_values().collect();
-    let read_global = |one: &'a SnapshotSummary| {
-        within("the repository", async move { open.read_global::<Content>(&open.read_info(&one.id).await?).await })
-            .boxed()
-    };
-    let is_damage = |error: &Error| matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound);
     for cluster in &mut clusters {
         cluster.snapshots.sort_by_key(|one| Reverse(one.backup_time_ms));
         let until_ms = options.until_ms.unwrap_or(u64::MAX);
@@ -179,7 +178,7 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
             if !summary.is_global() || cluster.global.is_some() {
                 continue;
             }
-            match read_global(summary).await {
+            match read_global(open, summary, findings).boxed().await {
                 Err(error) if is_damage(&error) => cluster.unreadable.push((summary, error)),
                 content => cluster.global = Some((summary, content?)),
             }
@@ -188,13 +187,17 @@ async fn read_clusters<'a>(listing: &'a Listing, options: &Options) -> Result<Ve
             summaries().filter(|one| one.is_global() && one.cluster_id == cluster.id && one.backup_time_ms > until_ms);
         let last = later.filter(|one| !misdated.contains(&one.id)).max_by_key(|one| one.backup_time_ms);
         if let Some(last) = last {
-            cluster.last_catalog = match read_global(last).await {
+            cluster.last_catalog = match read_global(open, last, findings).boxed().await {
                 Err(error) if is_damage(&error) => None,
                 content => content?.databases.map(|databases| (last.backup_time_ms, databases)),
             };
         }
     }
     Ok(clusters)
+}
+
+async fn read_global(open: &Repository, one: &SnapshotSummary, findings: &mut Findings) -> Result<Content> {
+    within("the repository", async { findings.read_global(open, &open.read_info(&one.id).await?).await }).await
 }
 
 /// The command that restores accounts, repositories and schedules, and what it changes.

@@ -10,12 +10,13 @@ use coffer_fe_meta::feature_version::CLAIMS;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
-use coffer_repo::SnapshotId;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
+use coffer_repo::{SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -72,6 +73,46 @@ impl Findings {
         self.damaged_snapshots.insert(id.clone(), error.message().to_owned());
     }
 
+    /// Reads a snapshot's catalog objects, and adds the damage if they are missing or corrupt.
+    pub(crate) async fn read_meta(
+        &mut self,
+        open: &coffer_repo::Repository,
+        info: &SnapshotInfo,
+    ) -> Result<SnapshotMeta> {
+        match open.read_meta(info).boxed().await {
+            Err(error) => Err(self.add_failed_read(open, info, error).boxed().await?),
+            read => read,
+        }
+    }
+
+    /// The same for the content of a global snapshot.
+    pub(crate) async fn read_global<T: DeserializeOwned>(
+        &mut self,
+        open: &coffer_repo::Repository,
+        info: &SnapshotInfo,
+    ) -> Result<T> {
+        let error = match open.read_global(info).await {
+            Ok(content) => return Ok(content),
+            Err(error) => error,
+        };
+        Err(self.add_failed_read(open, info, error).boxed().await?)
+    }
+
+    /// Returns the error for the user.
+    async fn add_failed_read(
+        &mut self,
+        open: &coffer_repo::Repository,
+        info: &SnapshotInfo,
+        error: Error,
+    ) -> Result<Error> {
+        let id = info.id()?;
+        if damage_in(open, &id, Some(&error)).await?.is_none() {
+            return Ok(error);
+        }
+        self.add_damaged_snapshot(&id, &error);
+        Ok(Error::new(error.kind(), format!("{error}. The snapshot is damaged; use another one, or a copy of it")))
+    }
+
     pub(crate) fn add_refusal(&mut self, error: &Error) {
         self.has_other_damage |= error.kind() == ErrorKind::Corrupt;
     }
@@ -98,16 +139,6 @@ impl Findings {
         }
     }
 
-    /// The objects of a snapshot that was dropped while it was read are missing, but that is no damage.
-    async fn forget_dropped(&mut self, open: &coffer_repo::Repository) {
-        for id in Vec::from_iter(self.damaged_snapshots.keys().cloned()) {
-            let presence = within("the repository", open.check_not_dropped(&id).boxed()).await;
-            if presence.is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict)) {
-                self.damaged_snapshots.remove(&id);
-            }
-        }
-    }
-
     /// Stores markers and damage in the repository, so that no listing shows those points as OK. Logs each gap, so that
     /// health reports it and the schedule takes a snapshot. Makes no request if nothing was found.
     pub(crate) async fn record(
@@ -116,7 +147,6 @@ impl Findings {
         repository: &Repository,
         open: &coffer_repo::Repository,
     ) -> Result<Recorded> {
-        self.forget_dropped(open).await;
         let (mut recorded, mut writes) = (Recorded::default(), Vec::new());
         if !repository.read_only {
             for database in &mut self.replayed {
@@ -167,6 +197,21 @@ impl Findings {
         }
         Ok(recorded)
     }
+}
+
+pub(crate) fn is_damage(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
+}
+
+/// Returns `error` if it shows damage. Fails if the snapshot was dropped or the repository is unmounted, because its objects
+/// are then missing without being damaged.
+pub(crate) async fn damage_in<'e>(
+    open: &coffer_repo::Repository,
+    snapshot: &SnapshotId,
+    error: Option<&'e Error>,
+) -> Result<Option<&'e Error>> {
+    let Some(damage) = error.filter(|error| is_damage(error)) else { return Ok(None) };
+    within("the repository", open.check_snapshot_there(snapshot).boxed()).await.map(|()| Some(damage))
 }
 
 /// If the damage `is_stored` in the repository, any verification takes over the report. Otherwise only VERIFY REPOSITORY does.

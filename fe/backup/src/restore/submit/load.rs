@@ -1,11 +1,11 @@
 //! Reads what the plan of a restore needs from the repository, and records damage that it finds.
 
 use super::mirror::Contents;
-use super::request::{Archived, RestoreRequest, no_info};
+use super::request::{Archived, RestoreRequest, no_info, unreadable};
 use super::select::{Selected, SelectedView};
 use super::{select, sizes};
 use crate::context::Context;
-use crate::repository::findings::Findings;
+use crate::repository::findings::{Findings, damage_in};
 use crate::repository::wrong_rows;
 use coffer_fe_cluster::repositories::{numbered, within};
 use coffer_fe_cluster::timeouts::Timeouts;
@@ -92,7 +92,7 @@ pub(crate) async fn load_from<'a>(
     } else {
         sizes::list(&open, &info, &selected, timeout).await
     };
-    if let Some(damage) = damage_in(&open, listing.as_ref().err()).await? {
+    if let Some(damage) = damage_in(&open, snapshot, listing.as_ref().err()).await? {
         match archive {
             None => findings.add_damaged_snapshot(snapshot, damage),
             // The cause is either a record of the archive, or a manifest of the snapshot that the archive continues.
@@ -134,17 +134,11 @@ fn check_source(info: &SnapshotInfo, label: &str, source: Option<&str>) -> Resul
     Ok(())
 }
 
-/// Returns `error` if it shows damage. Fails if the repository is unmounted, because every object then seems to be missing.
-async fn damage_in<'e>(open: &coffer_repo::Repository, error: Option<&'e Error>) -> Result<Option<&'e Error>> {
-    let Some(damage) = error.filter(|error| sizes::is_damage(error)) else { return Ok(None) };
-    within("the repository", open.check_there()).await.map(|()| Some(damage))
-}
-
 /// The error from reading the first of a snapshot's manifest parts that is damaged.
 async fn damaged_manifest(open: &coffer_repo::Repository, snapshot: &SnapshotId) -> Result<Option<Error>> {
     for part in within("the repository", open.read_info(snapshot)).await?.manifests {
         match within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await {
-            Err(error) if damage_in(open, Some(&error)).await?.is_some() => return Ok(Some(error)),
+            Err(error) if damage_in(open, snapshot, Some(&error)).await?.is_some() => return Ok(Some(error)),
             read => drop(read?),
         }
     }
@@ -186,18 +180,15 @@ async fn read(
     mut listed: Option<Listed>,
     findings: &mut Findings,
 ) -> Result<SnapshotMetadata> {
+    let label = snapshot.label();
+    let info = within("the repository", open.read_info(snapshot)).await.map_err(|error| no_info(label, &error))?;
     let reading = async {
-        let info = open.read_info(snapshot).await?;
-        let meta = open.read_meta(&info).await;
-        if let Some(damage) = damage_in(open, meta.as_ref().err()).await? {
-            findings.add_damaged_snapshot(snapshot, damage);
-        }
-        let meta = meta?;
+        let meta = findings.read_meta(open, &info).await?;
         if listed.is_none() {
             let of_label = open.summaries(vec![info.label.clone()]).await?;
             listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
         }
         Ok::<_, Error>(SnapshotMetadata { info, meta, listed })
     };
-    within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
+    within("the repository", reading).await.map_err(|error| unreadable(label, &error))
 }

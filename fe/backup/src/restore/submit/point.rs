@@ -89,10 +89,10 @@ impl Search<'_> {
     /// The point for RESTORE DATABASE. `from_snapshot` limits the choice to the points that start from this label.
     pub(super) async fn by_name(&self, name: &str, from_snapshot: Option<&str>) -> (Result<Found>, Findings) {
         let wanted = Wanted { repository: &self.listing.repository, database: name, until_ms: self.until_ms };
-        let mut warnings = Vec::new();
-        let (first, database) = match self.identify(wanted, from_snapshot, &mut warnings).await {
+        let (mut warnings, mut findings) = (Vec::new(), Findings::default());
+        let (first, database) = match self.identify(wanted, from_snapshot, &mut warnings, &mut findings).await {
             Ok(identified) => identified,
-            Err(error) => return (Err(error), Findings::default()),
+            Err(error) => return (Err(error), findings),
         };
         let until_ms = self.until_ms.unwrap_or(u64::MAX);
         let has_archive = database.points().iter().any(|one| one.is_range() && one.start_ms <= until_ms);
@@ -104,7 +104,8 @@ impl Search<'_> {
             None => has_archive || point.database == name,
         };
         let rules = Rules { allows: &allows, is_whole: &|point| !point.partial, prefers_newest: !has_archive };
-        let (found, findings) = self.in_database(database, rules).await;
+        let (found, more) = self.in_database(database, rules).await;
+        findings.add(more);
         let finish = |mut found: Found| {
             found.is_disputed = !warnings.is_empty();
             if from_snapshot.is_none() && !wanted.is_in(&found.point) {
@@ -137,12 +138,13 @@ impl Search<'_> {
         wanted: Wanted<'_>,
         from_snapshot: Option<&str>,
         warnings: &mut Vec<String>,
+        findings: &mut Findings,
     ) -> Result<(&RecoveryPoint, &DatabasePoints)> {
         let Listing { points, snapshots, later_state, repository, .. } = self.listing;
         let first = match from_snapshot {
             Some(label) => starting_from(self.listing, wanted, label)?,
             None => {
-                let replaced = replaced_clusters(self.listing, wanted).await?;
+                let replaced = replaced_clusters(self.listing, wanted, findings).await?;
                 own_history::identify(later_state, points, wanted, &replaced, warnings)?.ok_or_else(|| {
                     choose::none_found(snapshots, points, wanted.database, wanted.until_ms, &repository.name)
                 })?
@@ -155,12 +157,13 @@ impl Search<'_> {
     /// Steps 2 to 4. There are findings even if the restore is refused.
     pub(crate) async fn in_database(&self, database: &DatabasePoints, rules: Rules<'_>) -> (Result<Found>, Findings) {
         let (mut database, mut findings) = (database.clone(), Findings::default());
-        let found = within_more("the repository", READ_TIMEOUT, self.best(&mut database, rules).boxed()).await;
+        let found =
+            within_more("the repository", READ_TIMEOUT, self.best(&mut database, rules, &mut findings).boxed()).await;
         findings.add_replay(&self.listing.state, self.listing.repository.id, database);
         (found.inspect_err(|error| findings.add_refusal(error)), findings)
     }
 
-    async fn best(&self, database: &mut DatabasePoints, rules: Rules<'_>) -> Result<Found> {
+    async fn best(&self, database: &mut DatabasePoints, rules: Rules<'_>, findings: &mut Findings) -> Result<Found> {
         let (open, until_ms) = (&self.listing.open, self.until_ms.unwrap_or(u64::MAX));
         if self.until_ms.is_none() {
             let allowed: Vec<_> = database.points().iter().filter(|point| (rules.allows)(point)).collect();
@@ -171,7 +174,7 @@ impl Search<'_> {
         let whole = whole?.map(|(point, archived)| Found::new(point, archived));
         let ranked = RecoveryPoint::ranked(database.points(), until_ms).into_iter();
         let newer: Vec<_> = ranked.take_while(|point| !accepts(point)).filter(|point| (rules.allows)(point)).collect();
-        let mut found = self.or_newer_part(whole, &newer, rules).await?;
+        let mut found = self.or_newer_part(whole, &newer, rules, findings).await?;
         let shortfall = Shortfall {
             asked: self.asked,
             repository: self.listing.repository.id,
@@ -194,11 +197,17 @@ impl Search<'_> {
     }
 
     /// Step 3: takes the best of the `newer` partial snapshots that has what the statement needs, or else `whole`.
-    async fn or_newer_part(&self, whole: Option<Found>, newer: &[&RecoveryPoint], rules: Rules<'_>) -> Result<Found> {
+    async fn or_newer_part(
+        &self,
+        whole: Option<Found>,
+        newer: &[&RecoveryPoint],
+        rules: Rules<'_>,
+        findings: &mut Findings,
+    ) -> Result<Found> {
         let open = &self.listing.open;
         let meta = match whole.as_ref().filter(|_| !newer.is_empty() && !rules.prefers_newest) {
             Some(Found { archived: Some(located), .. }) => Some(located.meta.clone()),
-            Some(found) => Some(open.read_meta(&open.read_info(&found.point.snapshot).await?).await?),
+            Some(found) => Some(findings.read_meta(open, &open.read_info(&found.point.snapshot).await?).await?),
             None => None,
         };
         let (needed, whole_point) = (needed(meta, self.objects), whole.as_ref().map(|whole| whole.point.clone()));
@@ -246,7 +255,11 @@ struct Lineage {
 }
 
 /// The clusters that were lost and recovered, each with the time of the recovery. Read only if the name is ambiguous.
-async fn replaced_clusters(listing: &Listing, wanted: Wanted<'_>) -> Result<BTreeMap<String, u64>> {
+async fn replaced_clusters(
+    listing: &Listing,
+    wanted: Wanted<'_>,
+    findings: &mut Findings,
+) -> Result<BTreeMap<String, u64>> {
     let candidates = choose::named(&listing.points, wanted.database, wanted.until_ms);
     let clusters: BTreeSet<&String> = candidates.iter().map(|point| &point.cluster_id).collect();
     if clusters.len() <= 1 || clusters.contains(&listing.state.cluster_id) {
@@ -255,7 +268,9 @@ async fn replaced_clusters(listing: &Listing, wanted: Wanted<'_>) -> Result<BTre
     let global =
         choose::named(&listing.points, "", None).into_iter().find(|one| one.cluster_id == candidates[0].cluster_id);
     let Some(global) = global else { return Ok(BTreeMap::new()) };
-    let reading = async { listing.open.read_global::<Lineage>(&listing.open.read_info(&global.snapshot).await?).await };
+    let reading = async {
+        findings.read_global::<Lineage>(&listing.open, &listing.open.read_info(&global.snapshot).await?).await
+    };
     match within("the repository", reading).await {
         Err(error) if error.kind().is_transient() => Err(error),
         read => Ok(read.map(|lineage| lineage.predecessors).unwrap_or_default()),

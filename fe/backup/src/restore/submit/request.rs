@@ -239,5 +239,9 @@ pub(super) fn no_info(label: &str, error: &Error) -> Error {
         ErrorKind::NotFound | ErrorKind::Invalid => ". Maybe specified wrong backup timestamp",
         _ => "",
     };
-    Error::new(error.kind(), format!("Failed to get info of snapshot '{label}' because: {error}{hint}"))
+    Error::new(error.kind(), format!("{}{hint}", unreadable(label, error)))
+}
+
+pub(super) fn unreadable(label: &str, error: &Error) -> Error {
+    Error::new(error.kind(), format!("Failed to get info of snapshot '{label}' because: {error}"))
 }

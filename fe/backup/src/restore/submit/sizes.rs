@@ -5,10 +5,11 @@
 //! to reject a restore on them.
 
 use super::select::Selected;
+use crate::repository::findings::is_damage;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
-use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::error::{Error, Result};
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1::Disk;
 use coffer_repo::{Repository, SnapshotId, SnapshotInfo, TabletRecord, Totals};
@@ -96,10 +97,6 @@ async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u6
         }
     }
     damage.filter(|_| by_tablet(&listing).len() < tablets.len()).map_or(Ok(listing), Err)
-}
-
-pub(super) fn is_damage(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
 }
 
 pub(crate) async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size)>> {
