@@ -156,6 +156,7 @@ impl<'a> Faults<'a> {
             Fault::LostDisk => {
                 let backend = random.any(cluster.of(Role::Backend)).expect("a backend");
                 self.lost_disks.push(backend.machine);
+                world.model().disk_lost_ms.insert(cluster.name, clock::true_ms());
                 backend.lose_disk()?;
             }
             Fault::Rot | Fault::LostObject => self.damage(fault == Fault::LostObject),

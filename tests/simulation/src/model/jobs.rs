@@ -102,6 +102,10 @@ impl Model {
             ("NOT_FOUND", Kind::Copy { .. }) if says("these changes") => {
                 (self.has_lost_objects_since(repository, began_ms), "its archive expired")
             }
+            ("NOT_FOUND", Kind::Verification) if says("read the restored partition") && !is_removed => (
+                self.disk_lost_ms.get(cluster).is_some_and(|lost_ms| *lost_ms >= began_ms),
+                "a lost disk had the only replica that the drill had restored",
+            ),
             ("NOT_FOUND", _) => (is_removed, "its snapshot was removed"),
             ("CONFLICT", Kind::Verification) if says("was dropped while its restore began") => {
                 (is_removed, "its snapshot was removed")

@@ -79,6 +79,8 @@ pub(crate) struct Model {
     pub(crate) storms: Storms,
     /// When a bucket last became full. It stays so until the end of that storm.
     pub(crate) filled_ms: Option<u64>,
+    /// When a backend of each cluster last lost its disk.
+    pub(crate) disk_lost_ms: BTreeMap<&'static str, u64>,
     pub(crate) has_rolled_back: bool,
     /// The most by which any frontend's clock has been wrong.
     pub(crate) clock_error_ms: u64,
