@@ -1,5 +1,6 @@
 //! The current binaries open the metadata, tablets and repositories that each release wrote (`tests/golden`).
 
+mod c73887b2;
 mod d6c8b4d8;
 
 use anyhow::{Context, ensure};
