@@ -6,7 +6,7 @@
 use crate::cli::MetadataExportArgs;
 use crate::repository::size;
 use crate::screen;
-use crate::sql::{Login, Session};
+use crate::sql::{Login, Session, is_unknown_proc_path};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use std::fs::File;
@@ -64,14 +64,13 @@ async fn in_time<T>(step: impl Future<Output = Result<T>>) -> Result<T> {
 
 /// How the file names of this cluster begin. A new or recovered cluster must not expire the exports that it may yet need.
 async fn series(session: &mut Session) -> Result<String> {
-    let rows = session.query("SHOW PROC '/metadata_export'").await.map_err(|error| {
-        match error.message().contains("Proc path '") {
+    let rows =
+        session.query("SHOW PROC '/metadata_export'").await.map_err(|error| match is_unknown_proc_path(&error) {
             true => Error::not_supported(
                 "cannot export: the leader runs an earlier release. Upgrade it, or use `coffer-fe export`",
             ),
             false => error,
-        }
-    })?;
+        })?;
     let row = rows.first().ok_or_else(|| Error::bug("the cluster has not named itself"))?;
     let cluster = String::from_iter(row.get("ClusterId").chars().filter(char::is_ascii_alphanumeric).take(12));
     Ok(format!("metadata-{cluster}-{}-", row.number("RecoveryEpoch")?))

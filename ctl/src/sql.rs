@@ -282,6 +282,19 @@ fn classify(error: &mysql_async::Error, message: String) -> Error {
     classified.numbered(server.code).with_reason(sql_error_reason(&server.message))
 }
 
+/// Whether the frontend is too old for a SHOW PROC path. That error has no number of its own.
+pub(crate) fn is_unknown_proc_path(error: &Error) -> bool {
+    error.message().contains("Proc path '")
+}
+
+/// Whether BACKUP or RESTORE was refused only because the database has another job. Coffer, Doris and StarRocks give
+/// every refusal the same error number.
+pub(crate) fn is_job_conflict(error: &Error) -> bool {
+    ["Can only run one backup or restore job", "job is being submitted"]
+        .iter()
+        .any(|text| error.message().contains(text))
+}
+
 fn kind_of(error: &mysql_async::Error) -> ErrorKind {
     match error {
         // The last is StarRocks' number.

@@ -25,5 +25,6 @@ pub mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod time;
+pub mod units;
 
 pub use error::{Error, ErrorKind, Result};

@@ -3,6 +3,7 @@
 use super::login::LoginArgs;
 use super::repository::{LocationArgs, TargetArgs, VerifyMode};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
+use coffer_stdx::units::short_duration_ms;
 use std::path::PathBuf;
 
 pub(super) const EXAMPLES: &str = "\
@@ -300,9 +301,6 @@ fn period_ms(text: &str) -> Result<u64, String> {
 
 /// The unit is required, because 7 seconds in place of 7 days would delete too much.
 fn age_ms(text: &str) -> Result<u64, String> {
-    let units = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400), ("w", 604_800)];
-    let in_unit =
-        |(unit, seconds): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds * 1_000);
-    let age = (text == "0").then_some(0).or_else(|| units.into_iter().find_map(in_unit));
+    let age = (text == "0").then_some(0).or_else(|| short_duration_ms(text, &['s', 'm', 'h', 'd', 'w']));
     age.ok_or_else(|| "write a whole number and one of s, m (minutes), h, d or w, such as 7d".to_owned())
 }

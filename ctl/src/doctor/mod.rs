@@ -16,7 +16,7 @@ mod reach;
 use crate::cli::{DoctorArgs, Output};
 use crate::cluster::state::Home;
 use crate::screen;
-use crate::sql::{Login, Row, Session, TLS_REQUIRED};
+use crate::sql::{Login, Row, Session, TLS_REQUIRED, is_unknown_proc_path};
 use cluster::{ClusterStatus, TableStatus};
 use coffer_proto::authority::Authority;
 use coffer_stdx::error::Reason;
@@ -145,7 +145,7 @@ pub(crate) async fn optional(session: &mut Session, statement: &str, skipped: &m
 fn not_checked(subject: &str, error: &Error) -> Option<Finding> {
     let is_absent = UNKNOWN_OBJECT.contains(&error.number())
         || subject == SHOW_NOTIFICATIONS && UNKNOWN_STATEMENT.contains(&error.number())
-        || error.message().contains("Proc path '");
+        || is_unknown_proc_path(error);
     let advice = "run doctor again, as a user with ADMIN_PRIV";
     (!is_absent).then(|| Finding::warning("nodes", subject, format!("not checked: {}", error.message()), advice))
 }

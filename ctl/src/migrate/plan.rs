@@ -293,14 +293,6 @@ fn notes(plan: &mut Plan, database: &str, from: &ClusterState, to: &ClusterState
     }
 }
 
-/// Parse a size such as `1.234 GB`, as SHOW prints it, into bytes.
-pub(super) fn parse_size(shown: &str) -> u64 {
-    let (number, unit) = shown.trim().split_once(' ').unwrap_or((shown.trim(), ""));
-    let power = ["B", "KB", "MB", "GB", "TB", "PB"].iter().position(|known| *known == unit).unwrap_or(0);
-    let number = number.parse::<f64>().unwrap_or(0.0);
-    (number * 1024_f64.powi(i32::try_from(power).unwrap_or(0))) as u64
-}
-
 pub(super) fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }
@@ -426,12 +418,5 @@ pub(super) mod tests {
         assert_eq!(for_standby(&request(), &from, &to, true).objections, Vec::<String>::new());
         let objections = for_standby(&request(), &from, &to, false).objections;
         assert!(objections.len() == 1 && objections[0].contains("is not a standby"), "{objections:?}");
-    }
-
-    #[test]
-    fn show_sizes_are_parsed() {
-        for (shown, bytes) in [("0.000 ", 0), ("17.000 B", 17), ("1.500 KB", 1_536), ("5.000 GB", 5 << 30), ("x", 0)] {
-            assert_eq!(parse_size(shown), bytes, "{shown}");
-        }
     }
 }

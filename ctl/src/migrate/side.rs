@@ -2,12 +2,13 @@
 
 use super::compare::{Columns, Fingerprint};
 use super::database::{self, Properties};
-use super::plan::{ClusterState, Partition, Partitions, RepositoryStatus, parse_size};
+use super::plan::{ClusterState, Partition, Partitions, RepositoryStatus};
 use super::progress::JobStatus;
 use crate::cli::MigrateArgs;
 use crate::client::job;
 use crate::screen;
-use crate::sql::{Login, Row, Session};
+use crate::sql::{Login, Row, Session, is_job_conflict};
+use coffer_stdx::units::shown_bytes;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -18,8 +19,6 @@ use tokio::sync::OnceCell;
 const UNKNOWN_DATABASE: u16 = 1049;
 /// MySQL's error number for a feature that waits for the upgrade of other frontends.
 const NOT_SUPPORTED: u16 = 1235;
-/// How the refusal of a second job in a database begins. It has no error number of its own.
-const JOB_IS_RUNNING: &str = "Can only run one backup or restore job";
 const IDLE_POLL: Duration = Duration::from_millis(100);
 
 /// How much is printed about the work on one database.
@@ -99,7 +98,7 @@ impl Cluster {
     pub(super) async fn start_job(&mut self, database: &str, statement: &str) -> Result<()> {
         loop {
             match self.query(statement).await {
-                Err(error) if error.message().contains(JOB_IS_RUNNING) => self.wait_until_idle(database).await?,
+                Err(error) if is_job_conflict(&error) => self.wait_until_idle(database).await?,
                 answer => return answer.map(drop),
             }
         }
@@ -189,7 +188,7 @@ impl Cluster {
             running_job: busy,
             default_replicas: database::default_replicas(&self.properties(database).await?),
             backends: alive().count() as u64,
-            free_bytes: alive().map(|row| parse_size(row.get("AvailCapacity"))).sum(),
+            free_bytes: alive().map(|row| shown_bytes(row.get("AvailCapacity")).unwrap_or(0)).sum(),
             ..ClusterState::default()
         })
     }
@@ -229,7 +228,7 @@ impl Cluster {
             version: number(row, "VisibleVersion"),
             unpublished: number(row, "CommittedVersion") > number(row, "VisibleVersion"),
             rows: number(row, "RowCount"),
-            bytes: parse_size(row.get("DataSize")),
+            bytes: shown_bytes(row.get("DataSize")).unwrap_or(0),
             replicas: number(row, "ReplicationNum"),
         };
         Ok(rows.iter().map(|row| (row.get("PartitionName").to_owned(), one(row))).collect())

@@ -1,7 +1,6 @@
 //! Reads the properties in a CREATE REPOSITORY statement, or in a part of one.
 
-use std::iter::Peekable;
-use std::str::Chars;
+use coffer_mysql::lex::{Comments, Kind, first_token};
 
 #[derive(Debug, PartialEq, Eq)]
 enum Token {
@@ -37,37 +36,40 @@ pub(super) fn parse(sql: &str) -> Result<Vec<(String, String)>, usize> {
 }
 
 fn tokens(line: &str) -> Option<Vec<Token>> {
-    let (mut letters, mut tokens) = (line.chars().peekable(), Vec::new());
-    let is_in_word = |letter: &char| letter.is_alphanumeric() || *letter == '_';
-    while let Some(letter) = letters.next() {
-        tokens.push(match letter {
-            '#' => break,
-            '-' if letters.peek() == Some(&'-') => break,
-            '"' | '\'' | '`' => Token::Text(quoted(&mut letters, letter)?),
-            _ if letter.is_whitespace() => continue,
-            _ if is_in_word(&letter) => Token::Word(
-                String::from_iter(std::iter::successors(Some(letter), |_| letters.next_if(is_in_word))).to_uppercase(),
-            ),
-            _ => Token::Symbol(letter),
-        });
+    let (mut rest, mut tokens) = (line.trim_start(), Vec::new());
+    // Unlike in SQL, `--` needs no space after it, and a space outside ASCII, as from a web page, ends a word.
+    while let Some((kind, length)) = first_token(rest, Comments::AsText).filter(|_| !rest.starts_with("--")) {
+        let text = &rest[..length];
+        let (token, length) = match kind {
+            Kind::Symbol(b'#') => break,
+            Kind::Symbol(byte) => (Token::Symbol(byte.into()), length),
+            Kind::Quoted => (Token::Text(unquoted(text)?), length),
+            Kind::Word => text.split_whitespace().next().map(|word| (Token::Word(word.to_uppercase()), word.len()))?,
+            _ => return None,
+        };
+        tokens.push(token);
+        rest = rest[length..].trim_start();
     }
     Some(tokens)
 }
 
-fn quoted(letters: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
-    let mut text = String::new();
-    loop {
-        text.push(match letters.next()? {
+/// The value of a [`Kind::Quoted`] token.
+fn unquoted(token: &str) -> Option<String> {
+    let (mut letters, mut text) = (token[..token.len() - 1].chars(), String::new());
+    let quote = letters.next()?;
+    while let Some(letter) = letters.next() {
+        text.push(match letter {
             '\\' => match letters.next()? {
                 'n' => '\n',
                 'r' => '\r',
                 't' => '\t',
                 other => other,
             },
-            letter if letter == quote && letters.next_if_eq(&quote).is_none() => return Some(text),
-            letter => letter,
+            _ if letter == quote => letters.next()?,
+            _ => letter,
         });
     }
+    Some(text)
 }
 
 #[cfg(test)]
@@ -79,7 +81,9 @@ mod tests {
         let pairs = r#""a" = "x=1, -- \"y\"", 'b'='it''s' -- a comment"#;
         let expected = [("a", "x=1, -- \"y\""), ("b", "it's")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         let statement = "create repository `properties` WITH S3\nON LOCATION \"s3://b\" properties\n(";
-        for (before, after) in [("", ""), ("PROPERTIES (", ")"), (statement, ");")] {
+        for (before, after) in
+            [("", ""), ("PROPERTIES (", ")"), ("PROPERTIES\u{a0}(\u{a0}", ") --x"), ("# '\n", ""), (statement, ");")]
+        {
             assert_eq!(parse(&format!("{before}{pairs}\n{after}")).unwrap(), expected);
         }
         for wrong in ["'a' = 'b", "'a' = b", "'a' 'b'", "secret"] {

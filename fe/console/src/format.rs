@@ -32,14 +32,6 @@ pub(crate) fn rate_property(bytes_per_second: u64) -> String {
     }
 }
 
-/// Parses a size as SHOW prints it, such as `1.500 KB`.
-pub(crate) fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_once(' ')?;
-    let power =
-        (0..).zip(["B", "KB", "MB", "GB", "TB", "PB"]).find(|(_, name)| *name == unit).map_or(0, |(power, _)| power);
-    Some((number.parse::<f64>().ok()? * 1_024_f64.powi(power)) as u64)
-}
-
 pub(crate) fn duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
@@ -143,7 +135,6 @@ mod tests {
         assert_eq!([0, 1_023, 1_536, u64::MAX].map(bytes), ["0 B", "1023 B", "1.5 KiB", "16.0 EiB"]);
         assert_eq!([59, 60, 5_400, 200_000].map(duration), ["59 s", "1 min", "1 h 30 min", "2 days"]);
         assert_eq!([0, 1_000, 1_536 << 10, 3 << 20, 1 << 40].map(rate_property), ["", "1000", "1536K", "3M", "1024G"]);
-        assert_eq!(["0.000 ", "1.500 KB", "NULL"].map(parse_size), [Some(0), Some(1_536), None]);
         assert_eq!(parse_timestamp("2024-02-29-01-02-03").map(time).as_deref(), Some("2024-02-29 01:02:03"));
         assert_eq!([0, 999, 1_000, 12_345_678].map(number), ["0", "999", "1,000", "12,345,678"]);
     }

@@ -5,6 +5,7 @@ use crate::console::Visit;
 use crate::fields::url;
 use crate::layout::{self, Tone};
 use crate::{format, text};
+use coffer_stdx::units::shown_bytes;
 use maud::{Markup, html};
 use std::collections::{BTreeMap, HashMap};
 
@@ -87,7 +88,7 @@ impl<'a> Job<'a> {
         let row = self.0;
         let (done, total) = (row.number("BytesDone").unwrap_or(0), row.number("BytesTotal").unwrap_or(0));
         let is_moving = self.activity() == "RUNNING";
-        let rate = row.get("Rate").strip_suffix("/s").and_then(format::parse_size).filter(|_| is_moving);
+        let rate = row.get("Rate").strip_suffix("/s").and_then(shown_bytes).filter(|_| is_moving);
         let seconds_left = row.get("TimeLeft").trim_end_matches(" s").parse::<u64>().ok().filter(|_| is_moving);
         html! {
             progress.still[!is_moving] max=(total.max(1)) value=[(total > 0 || !is_moving).then_some(done)] aria-label="Progress" {}

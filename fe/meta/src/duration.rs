@@ -1,20 +1,15 @@
 //! Durations in properties, such as `7 DAY`.
 
 use crate::error::{Error, Result};
+use coffer_stdx::units::seconds_in;
 
 const DAY_S: u64 = 86_400;
 const MAX_INTERVAL_DAYS: u64 = 3_660;
 
 /// The seconds in `count` units; at least one.
 pub fn interval_s(count: u64, unit: &str) -> Result<u64> {
-    let unit_s = match unit.to_ascii_lowercase().as_str() {
-        "s" | "second" | "seconds" => 1,
-        "m" | "minute" | "minutes" => 60,
-        "h" | "hour" | "hours" => 3_600,
-        "d" | "day" | "days" => DAY_S,
-        "w" | "week" | "weeks" => 7 * DAY_S,
-        _ => return Err(Error::invalid(format!("unknown unit '{unit}'; use SECOND, MINUTE, HOUR, DAY or WEEK"))),
-    };
+    let unit_s = seconds_in(&unit.to_ascii_lowercase())
+        .ok_or_else(|| Error::invalid(format!("unknown unit '{unit}'; use SECOND, MINUTE, HOUR, DAY or WEEK")))?;
     count.checked_mul(unit_s).filter(|total| (1..=MAX_INTERVAL_DAYS * DAY_S).contains(total)).ok_or_else(|| {
         Error::invalid(format!("the interval {count} {unit} is out of range; use 1 SECOND to {MAX_INTERVAL_DAYS} DAY"))
     })

@@ -54,6 +54,7 @@ pub mod view_text;
 mod wait;
 mod walk;
 
+pub use coffer_mysql::quote_identifier;
 pub use compat::*;
 pub use session::TransactionStep;
 pub use walk::walk;

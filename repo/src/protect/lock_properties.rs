@@ -1,6 +1,7 @@
 //! The repository properties that turn on Object Lock.
 
 use crate::repository::ObjectLock;
+use coffer_stdx::units::short_duration_ms;
 use coffer_stdx::{Error, Result};
 use coffer_store::lock::LockMode;
 use std::collections::BTreeMap;
@@ -37,11 +38,8 @@ impl ObjectLock {
 
 /// Parses a retention period. The unit is required, because a lock that is too long by mistake cannot be shortened.
 fn period_ms(text: &str) -> Result<u64> {
-    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-    let seconds = units
-        .into_iter()
-        .find_map(|(unit, seconds)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds));
-    seconds.filter(|seconds| (1..=MAX_RETENTION_DAYS * 86_400).contains(seconds)).map(|seconds| seconds * 1_000).ok_or_else(|| {
+    let period_ms = short_duration_ms(text, &['s', 'm', 'h', 'd']);
+    period_ms.filter(|ms| (1..=MAX_RETENTION_DAYS * 86_400_000).contains(ms)).ok_or_else(|| {
         Error::invalid(format!(
             "Invalid {LOCK_RETENTION}: '{text}'; write a whole number and one of s, m, h, d, such as 30d, from 1s to \
              {MAX_RETENTION_DAYS}d"

@@ -119,10 +119,3 @@ impl Frontend {
         Ok(rows.iter().rfind(|row| row.get("SnapshotName") == label).map_or(State::NotListed, State::of))
     }
 }
-
-/// Whether BACKUP was refused only because of another job. Both products give every refusal the same error number.
-pub(super) fn is_busy(error: &Error) -> bool {
-    ["Can only run one backup or restore job", "job is being submitted"]
-        .iter()
-        .any(|text| error.message().contains(text))
-}

@@ -1,8 +1,9 @@
 //! Submits one BACKUP and waits for it, across lost connections and changes of the cluster's leader.
 
-use super::frontend::{Frontend, State, is_busy};
+use super::frontend::{Frontend, State};
 use crate::native::format::info::printable;
 use crate::native::source::Source;
+use crate::sql::is_job_conflict;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::Duration;
@@ -85,10 +86,10 @@ impl<'a> Job<'a> {
             if may_have_arrived && self.state().await? != State::NotListed {
                 break;
             }
-            if is_busy(&error) && begun.elapsed() < self.timeout {
+            if is_job_conflict(&error) && begun.elapsed() < self.timeout {
                 self.say("waiting for another BACKUP or RESTORE of this database");
             } else if !error.kind().is_transient() || begun.elapsed() > self.timeout {
-                self.was_refused = error.kind() == ErrorKind::Conflict && !is_busy(&error);
+                self.was_refused = error.kind() == ErrorKind::Conflict && !is_job_conflict(&error);
                 return Err(error);
             }
             self.pause().await;

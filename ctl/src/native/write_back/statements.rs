@@ -21,7 +21,7 @@ const AUTHENTICATION: &str = "hadoop.security.authentication";
 type Properties<'a> = Vec<(&'a str, String)>;
 
 fn identifier(name: &str) -> String {
-    format!("`{}`", printable(name).replace('`', "``"))
+    coffer_mysql::quote_identifier(&printable(name))
 }
 
 fn literal(text: &str) -> String {

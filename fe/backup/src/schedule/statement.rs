@@ -3,6 +3,7 @@
 pub use crate::compat::in_statement::*;
 
 pub use crate::backup::label::label_part;
+pub(crate) use coffer_fe_sql::quote_identifier as identifier;
 
 use super::properties::Options;
 use crate::backup::submit::BackupRequest;
@@ -161,8 +162,4 @@ fn selection_text(selection: &Selection) -> String {
         items.push(if names.is_empty() { table } else { format!("{table} PARTITION ({})", names.join(", ")) });
     }
     format!("{} ({})", if selection.exclude { "EXCLUDE" } else { "ON" }, items.join(", "))
-}
-
-pub(crate) fn identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }

@@ -7,6 +7,7 @@ use crate::layout::{self, Page, Section, Tone};
 use crate::{format, text};
 use axum::response::Response;
 use coffer_stdx::Result;
+use coffer_stdx::units::shown_bytes;
 use maud::{Markup, html};
 
 /// A broker's clock is mentioned if it is off by this much.
@@ -69,7 +70,7 @@ fn state(row: Row<'_>, heartbeat: &str) -> Markup {
 }
 
 fn size(row: Row<'_>, column: &str) -> Markup {
-    html! { span.figure { (format::bytes(format::parse_size(row.get(column)).unwrap_or(0))) } }
+    html! { span.figure { (format::bytes(shown_bytes(row.get(column)).unwrap_or(0))) } }
 }
 
 fn count(row: Row<'_>, column: &str, noun: &str) -> String {
