@@ -74,7 +74,12 @@ fn select(store: &TabletStore, wanted: &v1::ReadSetAside) -> Result<Selection> {
     let mut copies = store.usable_disks().filter_map(|disk| SetAside::open(disk, folder, tablet).ok());
     let copy = copies.find(|copy| copy.meta.version == wanted.version);
     let SetAside { dir, meta, replaced } =
-        copy.ok_or_else(|| Error::not_found(format!("no data directory has a readable set_aside/{folder}/{tablet}")))?;
+        copy.ok_or_else(|| {
+        Error::not_found(format!(
+            "cannot read the set-aside rows of tablet {tablet}: no data directory of this backend has a readable folder \
+             set_aside/{folder}/{tablet}. Bring its disk back, or give the rows up with DISMISS SET ASIDE ROWS"
+        ))
+    })?;
     let is_separate = |rowset: &Rowset| rowset.to <= after || rowset.from > after;
     let (meta, is_whole) = match meta.at_with(meta.version, &replaced, is_separate) {
         Ok(mut later) => {

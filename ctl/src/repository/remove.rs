@@ -23,7 +23,8 @@ fn log_warning(logged: Result<()>) -> Option<String> {
     logged.err().map(|error| format!("the repository's log lacks an entry: {error}"))
 }
 
-/// A handle whose entries get the repository's Object Lock, as far as that is possible.
+/// A handle that writes objects with the Object Lock policy that the repository stores. If there is no such policy, or
+/// it cannot be adopted, the handle keeps the lock settings of `repository`.
 async fn locking(repository: &Repository) -> Repository {
     match Box::pin(repository.check_lock_policy(false)).await.map(|check| check.adopted) {
         Ok(adopted @ Some(_)) => repository.clone().with_adopted_lock(adopted),

@@ -7,7 +7,8 @@ use coffer_repo::layout::timestamp_text;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Run<'_> {
-    /// The time of each database's newest sound backup in the vault. Only one with rows counts, if it ever had tables.
+    /// The time of each database's newest sound backup in the vault. A backup of only metadata never counts. A backup
+    /// without tables counts only if no backup of that database has any.
     /// Two clusters may share a repository, so a database is its name and its id.
     fn newest_backups(&self) -> BTreeMap<(String, u64), Option<u64>> {
         let own =

@@ -150,7 +150,8 @@ impl Search<'_> {
         false
     }
 
-    /// A copy lacks what its source logged after the last backup that it brought.
+    /// The gaps for the repositories that were copied into this one and are not attached. A copy includes its source's
+    /// log, so the entries that the source got after the last copied backup may be missing here.
     async fn of_sources(&self, dropped: &BTreeSet<&String>) -> Result<Vec<Entry>> {
         let mut sources = Vec::new();
         for (key @ (cluster, name), ms) in self.traces.sources() {

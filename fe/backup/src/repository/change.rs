@@ -362,7 +362,8 @@ fn add_implied(context: &Context, repository: &Repository, properties: &mut Prop
         let others: Vec<String> = others.filter(|other| !properties.contains_key(*other)).cloned().collect();
         properties.extend(others.into_iter().map(|other| (other, String::new())));
     }
-    // A new period keeps an adopted mode, as it keeps one from the properties.
+    // The compliance mode may come from the policy that the repository stores, and not from a property. A statement
+    // that changes only the period must not weaken that mode to the default, governance.
     if properties.get(LOCK_RETENTION).is_some_and(|period| !period.is_empty())
         && locks::known(context, repository.id).0.is_some_and(|lock| lock.is_compliance())
     {

@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
 /// Maximum jobs of one schedule, including stalled and paused ones. Each keeps hard links on the backends.
 const MAX_JOBS_WITH_HALTED: usize = 16;
-/// Maximum passes at a time over first repositories.
+/// Maximum concurrent retention passes in the repositories that schedules back up to. Passes in `copy_to` repositories
+/// do not count.
 const MAX_RETENTION_PASSES: usize = 4;
 /// While a run has many databases to go, their retention waits this long to share a pass, which lists the repository.
 const RETENTION_DELAY_MS: u64 = 60_000;

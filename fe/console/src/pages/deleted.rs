@@ -60,7 +60,7 @@ async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
     };
     let count = |column| counts.rows().next().and_then(|row| row.number(column));
     let deleted = count("deleted").filter(|deleted| Some(*deleted) == count("found")).ok_or_else(|| Error::invalid(
-        "Cannot put the rows back, because they cannot be told from rows that the DELETE kept, as after DROP COLUMN. Restore the table beside the live one"));
+        "Cannot put the rows back, because the table's current columns do not distinguish the deleted rows from the remaining ones. This can happen after DROP COLUMN. Restore the table beside the live one, and copy the rows from there"));
     let deleted = deleted?;
     let (matches, choice) = (deleted.saturating_sub(count("missing").unwrap_or(0)), visit.fields.get(MATCHES));
     let (skips_live, asks) = (identity.is_unique || choice == "skip", !identity.is_unique && matches > 0);

@@ -85,7 +85,8 @@ impl Work {
     }
 }
 
-/// Waits for the restores into the databases of `plan`. Its rows without advice give way to one that counts them.
+/// Waits for the restores that `plan` lists. The result omits the rows of those databases and the rows with an empty
+/// `Detail`, and ends with a row that says how many databases were restored.
 async fn recovery(
     meta: &Meta,
     earlier: &BTreeSet<JobId>,
