@@ -33,6 +33,8 @@ fn database(row: &Row, repeated: &[&Row]) -> Option<Finding> {
         "" if matches!(status, "OK" | "EMPTY") && cause.is_empty() => return None,
         "" if cause.split(',').chain([status]).all(|word| MILD.contains(&word)) => Level::Warning,
         "CHECK" | "UNPROTECTED" => Level::Warning,
+        // The leader has not read the repository yet.
+        "UNKNOWN" if cause.split(',').all(|word| word != "UNREADABLE") => Level::Warning,
         _ => Level::Problem,
     };
     let others = repeated.iter().filter(|other| other.get("SameProblemAs") == name).map(|other| other.get("DbName"));

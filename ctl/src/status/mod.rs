@@ -7,12 +7,13 @@ use crate::cli::{Output, OverviewArgs};
 use crate::doctor::finding::Level;
 use crate::doctor::{self, backups, optional};
 use crate::screen;
-use crate::sql::{Login, Session};
+use crate::sql::{Login, Session, is_unknown_proc_path};
 use coffer_stdx::{Error, Result};
 use report::Report;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const JOBS: &str =
@@ -45,10 +46,11 @@ pub(crate) async fn run(args: &OverviewArgs) -> Result<ExitCode> {
 
 async fn read(login: &Login) -> Result<Report> {
     let [mut first, mut second, mut third] = [(); 3].map(|()| Session::new(login.clone()));
+    let asked_at = Instant::now();
     let databases = async {
         match first.query("SHOW PROC '/status'").await {
             // A leader of an earlier release has no recovery windows.
-            Err(error) if error.message().contains("Proc path '") => first.query("SHOW PROC '/protection'").await,
+            Err(error) if is_unknown_proc_path(&error) => first.query("SHOW PROC '/protection'").await,
             rows => rows,
         }
     };
@@ -66,5 +68,6 @@ async fn read(login: &Login) -> Result<Report> {
         tokio::try_join!(databases, doctor::outages(&mut second), others)?;
     findings.extend(outages.into_iter().chain(backups::judge(&databases, &schedules)));
     findings.extend(notifications.iter().filter_map(backups::notification));
+    findings.extend(report::outdated(&databases, asked_at.elapsed()));
     Ok(Report::new(&databases, &jobs, &standbys, findings))
 }

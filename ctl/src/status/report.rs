@@ -5,9 +5,10 @@ use crate::sql::Row;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-/// The leader answers with an older check only if the repositories are too slow for a new one.
-const MAX_CHECK_AGE_S: u64 = 660;
+/// How old a lookup of the newest backups may be when the command starts.
+const MAX_CHECK_AGE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -55,6 +56,27 @@ pub(super) struct Job {
 
 fn cell(row: &Row, column: &str) -> Option<String> {
     Some(row.get(column)).filter(|text| !matches!(*text, "" | "NULL")).map(str::to_owned)
+}
+
+/// The repository that a database's recovery window is read from.
+fn window_repository(row: &Row) -> Option<String> {
+    cell(row, "ArchiveRepository").or(cell(row, "Repository"))
+}
+
+/// Warnings for what the leader has not read recently enough. `waited` is how long its answer took.
+pub(super) fn outdated(rows: &[Row], waited: Duration) -> Vec<Finding> {
+    // The rows of SHOW PROC "/protection" have no windows.
+    let lacks_window =
+        |row: &&Row| row.cells().iter().any(|(name, _)| name == "WindowAge") && cell(row, "WindowAge").is_none();
+    let unlisted = BTreeSet::from_iter(rows.iter().filter(lacks_window).filter_map(window_repository));
+    let unlisted = unlisted.iter().map(|name| format!("the recovery windows in {name} have not been read yet"));
+    // A leader of release 0.4.0 gives its verdict on a lookup of any age.
+    let age =
+        rows.iter().filter(|row| row.get("Verdict") == "SAFE").filter_map(|row| row.number("CheckAge").ok()).max();
+    let old = age.filter(|age| Duration::from_secs(*age) > MAX_CHECK_AGE + waited);
+    let old = old.map(|age| format!("the newest backups were last looked up {age} s ago"));
+    let advice = "ask again, because the leader goes on reading";
+    old.into_iter().chain(unlisted).map(|text| Finding::warning("repositories", "repository", text, advice)).collect()
 }
 
 impl Database {
@@ -116,18 +138,9 @@ impl Report {
     pub(super) fn new(rows: &[Row], jobs: &[Row], standbys: &[Row], mut problems: Vec<Finding>) -> Report {
         let [check_age_seconds, window_age_seconds] =
             ["CheckAge", "WindowAge"].map(|column| rows.iter().filter_map(|row| row.number(column).ok()).max());
-        let mut doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| {
-            Some(format!(
-                "{} cannot be listed: {}",
-                cell(row, "ArchiveRepository").or(cell(row, "Repository"))?,
-                cell(row, "WindowError")?
-            ))
+        let doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| {
+            Some(format!("{} cannot be listed: {}", window_repository(row)?, cell(row, "WindowError")?))
         }));
-        doubts.extend(
-            check_age_seconds
-                .filter(|age| *age > MAX_CHECK_AGE_S)
-                .map(|age| format!("the last complete check is {age} s old")),
-        );
         problems.extend(
             doubts
                 .into_iter()
@@ -184,5 +197,42 @@ impl Report {
             check_age_seconds,
             window_age_seconds,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::backups;
+
+    /// The level for a safe database that was read just now, with these cells changed.
+    fn level(changed: &[(&str, &str)], waited_s: u64) -> Level {
+        let usual = [("DbName", "d"), ("Repository", "r"), ("Verdict", "SAFE"), ("CheckAge", "0"), ("WindowAge", "0")];
+        let kept = usual.into_iter().filter(|(name, _)| changed.iter().all(|(other, _)| other != name));
+        let rows = [Row::of(&Vec::from_iter(kept.chain(changed.iter().copied())))];
+        let mut findings = backups::judge(&rows, &[]);
+        findings.extend(outdated(&rows, Duration::from_secs(waited_s)));
+        Report::new(&rows, &[], &[], findings).level
+    }
+
+    #[test]
+    fn what_has_not_been_read_is_a_warning_and_what_cannot_be_read_is_a_problem() {
+        assert_eq!(level(&[], 0), Level::Ok);
+        assert_eq!(level(&[("Verdict", "UNKNOWN")], 25), Level::Warning);
+        assert_eq!(level(&[("Verdict", "UNKNOWN"), ("Cause", "PAUSED"), ("CheckAge", "9000")], 25), Level::Warning);
+        assert_eq!(level(&[("WindowAge", "")], 25), Level::Warning);
+        assert_eq!(level(&[("Verdict", "UNKNOWN"), ("Cause", "UNREADABLE,PAUSED")], 5), Level::Problem);
+        assert_eq!(level(&[("WindowError", "denied")], 0), Level::Problem);
+    }
+
+    #[test]
+    fn a_lookup_counts_if_it_was_at_most_a_minute_old_when_the_command_started() {
+        assert_eq!([1, 20].map(|waited_s| level(&[("CheckAge", "75")], waited_s)), [Level::Warning, Level::Ok]);
+    }
+
+    #[test]
+    fn a_leader_without_windows_is_not_waited_for() {
+        let row = Row::of(&[("DbName", "d"), ("Repository", "r"), ("Verdict", "SAFE")]);
+        assert!(outdated(&[row], Duration::ZERO).is_empty());
     }
 }

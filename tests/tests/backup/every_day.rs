@@ -4,6 +4,7 @@ use crate::incremental_support::{Site, contents};
 use anyhow::Result;
 use coffer_tests::node::program;
 use coffer_tests::{Cluster, Outcome, Sql};
+use std::time::Duration;
 
 const WAIT: &str = "PROPERTIES ('wait' = 'true')";
 
@@ -103,6 +104,37 @@ async fn the_tables_and_the_status_show_backups_and_never_hide_a_repository() ->
     site.cluster.frontend().kill();
     let (code, text) = cofferctl(&site.cluster, "status --output json").await?;
     assert!(code == Some(1) && text.contains("\"level\":\"problem\""), "{text}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_waits_for_a_slow_repository_instead_of_answering_from_an_outdated_lookup() -> Outcome {
+    let site = Site::start(Cluster::builder()).await?;
+    let place = site.cluster.location("d");
+    let db =
+        site.database_with("d", format!("CREATE REPOSITORY d WITH BROKER local_broker ON LOCATION '{place}'")).await?;
+    db.run(&format!("BACKUP SNAPSHOT d.one TO d {WAIT}")).await?;
+    assert_eq!(cofferctl(&site.cluster, "status").await?.0, Some(0));
+
+    // The leader has an outdated lookup for `d`, whose backups are gone, and none for the first backup of `e`.
+    db.run(&format!("BACKUP SNAPSHOT d.two TO d {WAIT}")).await?;
+    db.run(&format!("RESTORE SNAPSHOT e.two FROM d {WAIT}")).await?;
+    db.run(&format!("BACKUP SNAPSHOT e.first TO d {WAIT}")).await?;
+    for label in ["one", "two"] {
+        std::fs::remove_dir_all(site.cluster.repos().join(format!("d/__coffer_repository_d/__ss_{label}")))?;
+    }
+    let broker = site.cluster.node("broker-1");
+    broker.pause()?;
+    let delay = async {
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        broker.resume()
+    };
+    let ((code, text), ()) = tokio::try_join!(cofferctl(&site.cluster, "status --output json"), delay)?;
+    let report: serde_json::Value = serde_json::from_str(&text)?;
+    let verdicts =
+        [0, 1].map(|at| ["name", "verdict"].map(|key| report["databases"][at][key].as_str().unwrap_or_default()));
+    assert_eq!((code, verdicts), (Some(1), [["d", "UNPROTECTED"], ["e", "SAFE"]]), "{text}");
+    assert!(report["databases"][1]["oldest_point"].is_string(), "{text}");
     Ok(())
 }
 

@@ -11,12 +11,9 @@ use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// A result is reused for this long per database in it, so that polling costs the same for a site of any size.
-const REUSE_PER_DATABASE: Duration = Duration::from_millis(500);
-
-/// Starts a listing if one is due, and waits for it for `patience`, or for `first_patience` if there is no earlier result.
+/// Starts a listing if one is due, and waits for it for `first_patience`. If it has not ended by then, a recent result
+/// stands in; `None` if there is none. The wait is only `patience` if such a result took longer than `first_patience`.
 pub async fn recent(
     context: &Context,
     repository: &Repository,
@@ -24,25 +21,12 @@ pub async fn recent(
     first_patience: Duration,
 ) -> Option<Arc<Windows>> {
     let shared = context.state_of(repository.id);
-    let mut latest = shared.windows.latest.subscribe();
-    let known = latest.borrow_and_update().clone();
-    let lifetime = |one: &Windows| REUSE_PER_DATABASE * one.by_database.as_ref().map_or(0, BTreeMap::len) as u32;
-    if known.as_ref().is_some_and(|one| one.read_at.elapsed() < lifetime(one)) {
-        return known;
-    }
-    if let Ok(reading) = Arc::clone(&shared.windows.reading).try_lock_owned() {
-        let (context, repository) = (context.clone(), repository.clone());
-        tokio::spawn(async move {
-            let (read_at, scope) = (Instant::now(), Scope::ALL.best_at(u64::MAX));
-            let by_database =
-                points::list_in(&context, &repository, &scope).boxed().await.map(|listing| summarize(&listing));
-            shared.windows.latest.send_replace(Some(Arc::new(Windows { read_at, by_database })));
-            drop(reading);
-        });
-    }
-    // After a timeout, the listing continues for the next caller.
-    let _ = tokio::time::timeout(if known.is_some() { patience } else { first_patience }, latest.changed()).await;
-    latest.borrow().clone()
+    let (context, repository) = (context.clone(), repository.clone());
+    let list = async move {
+        let scope = Scope::ALL.best_at(u64::MAX);
+        points::list_in(&context, &repository, &scope).boxed().await.map(|listing| summarize(&listing))
+    };
+    shared.windows.recent(list, patience, first_patience).await
 }
 
 fn summarize(Listing { points, state, .. }: &Listing) -> BTreeMap<DbId, Window> {

@@ -9,6 +9,7 @@ use coffer_fe_backup::repository::windows;
 use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
+use coffer_fe_backup::status::verdict::Verdict;
 use coffer_fe_backup::status::{copies, drills, unsaved, verdict};
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
@@ -21,11 +22,13 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long `/status` waits for the repositories if it has an earlier result, and if it has none.
-const PATIENCE: Duration = Duration::from_millis(700);
-const FIRST_PATIENCE: Duration = Duration::from_secs(25);
-/// An older check of the newest backups counts as none.
-const MAX_CACHED_AGE: Duration = Duration::from_secs(600);
+/// How long `/status` waits for the repositories.
+const PATIENCE: Duration = Duration::from_secs(25);
+/// How long it waits for a listing that is known to take longer than that, if it has a recent one.
+const SHORT_PATIENCE: Duration = Duration::from_millis(700);
+const NOT_READ: &str = "Its newest backup has not been read yet, because the repositories answer slowly";
+const NOT_READ_ADVICE: &str =
+    "ask again, because the leader goes on reading; SHOW PROC \"/protection\" waits for the answer";
 
 const COLUMNS: [&str; 31] = [
     "DbName",
@@ -61,6 +64,14 @@ const COLUMNS: [&str; 31] = [
     "SameProblemAs",
 ];
 
+/// Whether the newest backups were looked up recently enough to vouch for them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lookups {
+    Current,
+    /// The lookups that were due have not ended, so the health rests on older ones or on none.
+    Pending,
+}
+
 /// One row per database, most urgent first, or only that of the database `name` if it is not empty.
 pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &str) -> Result<Answer> {
     privilege::need_admin(context, session)?;
@@ -69,24 +80,22 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &s
         "" => monitor.fresh(&backup, &state).await,
         _ => monitor.fresh_of(&backup, &state, state.database(name)?).await,
     };
-    Ok(Answer::Rows(rows(context, &state, &health)))
+    Ok(Answer::Rows(rows(context, &state, &health, Lookups::Current)))
 }
 
-/// Like [`show`], from what the leader has cached, with its age and each database's recovery window.
+/// Like [`show`], but reuses the leader's recent lookups. Adds their age and each database's recovery window.
 pub(in crate::exec) async fn status(context: &Context, session: &Session) -> Result<Answer> {
     privilege::need_admin(context, session)?;
     let (state, monitor, backup) = (&context.meta.view(State::clone), context.jobs.monitor(), &context.backup());
-    let used = BTreeSet::from_iter(state.databases.values().flat_map(|db| coverage::recent_repositories(state, db)));
+    let recent = state.databases.values().flat_map(|db| coverage::recent_repositories(state, db));
+    let archives = state.schedules.values().filter(|one| one.spec.is_continuous()).map(|one| one.spec.repository);
+    let used = BTreeSet::from_iter(recent.chain(archives));
     let listings = used.iter().filter_map(|id| state.repositories.get(id)).map(|one| {
-        windows::recent(backup, one, PATIENCE, FIRST_PATIENCE).map(|found| (one.name.clone(), found)).boxed()
+        windows::recent(backup, one, SHORT_PATIENCE, PATIENCE).map(|found| (one.name.clone(), found)).boxed()
     });
-    let (listings, is_recent) =
-        (join_all(Vec::from_iter(listings)), monitor.lookup_age(state).is_some_and(|age| age < MAX_CACHED_AGE));
-    let (health, listings) = futures::join!(
-        monitor.current_within(backup, state, if is_recent { PATIENCE } else { FIRST_PATIENCE }),
-        listings
-    );
-    let (mut set, listings) = (rows(context, state, &health), BTreeMap::from_iter(listings));
+    let ((health, lookups), listings) =
+        futures::join!(health_in_time(context, state).boxed(), join_all(Vec::from_iter(listings)));
+    let (mut set, listings) = (rows(context, state, &health, lookups), BTreeMap::from_iter(listings));
     let ids = BTreeMap::from_iter(state.databases.values().map(|db| (&db.name, db.id)));
     let check_age = monitor.lookup_age(state).map(|age| age.as_secs().to_string());
     set.columns.extend(["CheckAge", "OldestPoint", "ContinuousSince", "WindowAge", "WindowError"].map(str::to_owned));
@@ -106,9 +115,34 @@ pub(in crate::exec) async fn status(context: &Context, session: &Session) -> Res
     Ok(Answer::Rows(set))
 }
 
-fn rows(context: &Context, state: &State, health: &BTreeMap<DbId, Health>) -> RowSet {
+/// Waits up to [`PATIENCE`] for the lookups that are due. After that they continue for the next caller.
+async fn health_in_time(context: &Context, state: &State) -> (BTreeMap<DbId, Health>, Lookups) {
+    let (monitor, backup) = (context.jobs.monitor(), &context.backup());
+    if let Ok(health) = tokio::time::timeout(PATIENCE, monitor.current_within(backup, state, Duration::MAX)).await {
+        return (health, Lookups::Current);
+    }
+    let mut all = monitor.current_within(backup, state, Duration::ZERO).await;
+    for (db, health) in &mut all {
+        // An outdated lookup proves neither that a repository is unreadable now, nor that a later backup is missing.
+        let latest = coverage::candidates(state, &state.databases[db]).into_iter().next();
+        let is_behind = health.newest.as_ref().is_some_and(|found| Some(&found.backup) != latest.as_ref());
+        health.findings.retain(|finding| match finding.cause {
+            Some(Cause::Unreadable) => false,
+            Some(Cause::Overdue) => !is_behind,
+            _ => true,
+        });
+    }
+    (all, Lookups::Pending)
+}
+
+/// The verdict and advice for a database whose newest backup has not been read yet. A known problem still counts.
+fn while_unread((verdict, advice): (Verdict, &'static str)) -> (Verdict, &'static str) {
+    if verdict < Verdict::Unknown { (verdict, advice) } else { (Verdict::Unknown, NOT_READ_ADVICE) }
+}
+
+fn rows(context: &Context, state: &State, health: &BTreeMap<DbId, Health>, lookups: Lookups) -> RowSet {
     let mut rows: Vec<_> =
-        state.databases.values().filter_map(|db| Some(row(context, state, db, health.get(&db.id)?))).collect();
+        state.databases.values().filter_map(|db| Some(row(context, state, db, health.get(&db.id)?, lookups))).collect();
     rows.sort();
     let mut set = RowSet::new(COLUMNS);
     let mut first_with = BTreeMap::new();
@@ -127,9 +161,15 @@ fn row(
     state: &State,
     database: &Database,
     health: &Health,
+    lookups: Lookups,
 ) -> (Status, Vec<Option<String>>, Option<String>) {
     let now_ms = coffer_stdx::time::now_ms();
-    let (status, newest) = (health.status(), health.newest.as_ref());
+    let newest = health.newest.as_ref();
+    let unread = (lookups == Lookups::Pending && newest.is_some()).then_some(NOT_READ);
+    let (status, (verdict, advice)) = match unread {
+        Some(_) => (health.status().min(Status::Unknown), while_unread(verdict::of(health))),
+        None => (health.status(), verdict::of(health)),
+    };
     let backup = newest.map(|newest| &newest.backup);
     let listed = newest.and_then(|newest| newest.listed.as_ref().ok());
     let next_run = coverage::schedules(state, database).filter(|one| !one.paused).filter_map(timing::next_slot).min();
@@ -139,7 +179,6 @@ fn row(
     });
     let (copy, drill) = (copy.max(), drills::last_drill(state, database.id));
     let unsaved = unsaved::of(state, database, health, now_ms);
-    let (verdict, advice) = verdict::of(health);
     let drilled =
         state.extensions().drilled.get(&database.id).into_iter().flat_map(|all| all.values()).map(|one| one.passed_ms);
     let verified = listed.filter(|listed| listed.health.damage().is_none()).map(|listed| listed.health.verified_ms);
@@ -157,7 +196,7 @@ fn row(
         listed.and_then(|listed| time(listed.health.verified_ms)),
         Some(context.backends.tablet_sums(tablets).bytes.to_string()),
         listed.and_then(|listed| listed.summary.as_ref()).map(|one| (one.new_bytes + one.reused_bytes).to_string()),
-        Some(health.findings.iter().map(|finding| finding.text.as_str()).collect::<Vec<_>>().join("\n")),
+        Some(health.findings.iter().map(|finding| finding.text.as_str()).chain(unread).collect::<Vec<_>>().join("\n")),
         Some(health.causes().into_iter().map(Cause::name).collect::<Vec<_>>().join(",")),
         copy.map(|(_, repository)| repository.clone()),
         copy.map(|(lag_ms, _)| lag_ms.div_ceil(1_000).to_string()),
@@ -176,5 +215,18 @@ fn row(
         read_back_ms.and_then(time),
         health.archive_check_age.map(|age| age.as_secs().to_string()),
     ];
-    (status, cells, verdict::signature(state, database, health))
+    (status, cells, verdict::signature(state, database, health).or(unread.map(str::to_owned)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_that_has_not_been_read_is_not_safe_and_hides_no_known_problem() {
+        for verdict in [Verdict::Safe, Verdict::Check, Verdict::Moved] {
+            assert_eq!(while_unread((verdict, "")), (Verdict::Unknown, NOT_READ_ADVICE));
+        }
+        assert_eq!(while_unread((Verdict::AtRisk, "repair it")), (Verdict::AtRisk, "repair it"));
+    }
 }
