@@ -342,6 +342,11 @@ async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
         ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "Repositories with an error: r"),
         ("SHOW BACKENDS", ["Host", "Alive"], ["b", "false"], "Backends that are down: b"),
         ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "FAILING"], "Notifications that do not arrive: n"),
+        // These have the levels of `cofferctl status`.
+        ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "No. Something"),
+        ("SHOW BACKENDS", ["Host", "Alive"], ["b", "false"], "No. Something"),
+        ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "FAILING"], "No. Something"),
+        ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "OVERFLOWED"], "Something needs attention"),
     ] {
         let browser = Browser::logged_in("root").await;
         browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Verdict"], vec![["d", "SAFE"]]);

@@ -51,8 +51,9 @@ async fn read_all(visit: &Visit, statements: &[&str], is_large: bool) -> Result<
 
 async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     let unfinished = sql::job_list(&[("activity", UNFINISHED), ("limit", &(MAX_JOBS + 1).to_string())])?;
-    let statements =
+    let mut statements =
         Vec::from_iter([PROTECTION, &unfinished].into_iter().chain(CHECKS.iter().map(|check| check.statement)));
+    statements.dedup();
     let Some(results) = read_all(visit, &statements, is_large).await? else { return Ok(None) };
     let results: HashMap<&str, Result<Arc<Table>>> = statements.into_iter().zip(results).collect();
     // A failed statement leaves its table empty, and is reported as a finding below. If jobs cannot be listed, the check

@@ -28,7 +28,8 @@ pub(super) struct Check {
 }
 
 pub(super) const STANDBYS: &str = "SHOW PROC '/standbys'";
-pub(super) const CHECKS: [Check; 6] = [
+/// A condition is `Bad` if `cofferctl status` exits with 1 for it, and a `Warning` if it exits with 3.
+pub(super) const CHECKS: [Check; 7] = [
     Check {
         statement: "SHOW PROC '/jobs/list/activity=STALLED/kind=BACKUP,RESTORE,VERIFY,REPAIR,COPY'",
         applies: |row| row.get("Activity") == "STALLED",
@@ -50,7 +51,7 @@ pub(super) const CHECKS: [Check; 6] = [
         applies: |row| row.optional("ErrMsg").is_some(),
         name: |row| row.get("RepoName").to_owned(),
         title: "Repositories with an error",
-        tone: Tone::Warning,
+        tone: Tone::Bad,
         path: "/repositories",
     },
     Check {
@@ -58,14 +59,22 @@ pub(super) const CHECKS: [Check; 6] = [
         applies: |row| row.get("Alive") == "false",
         name: |row| format!("{}:{}", row.get("Host"), row.get("HeartbeatPort")),
         title: "Backends that are down",
-        tone: Tone::Warning,
+        tone: Tone::Bad,
         path: "/nodes",
     },
     Check {
         statement: "SHOW NOTIFICATIONS",
-        applies: |row| matches!(row.get("State"), "FAILING" | "OVERFLOWED"),
+        applies: |row| row.get("State") == "FAILING",
         name: |row| row.get("Name").to_owned(),
         title: "Notifications that do not arrive",
+        tone: Tone::Bad,
+        path: "/notifications",
+    },
+    Check {
+        statement: "SHOW NOTIFICATIONS",
+        applies: |row| row.get("State") == "OVERFLOWED",
+        name: |row| row.get("Name").to_owned(),
+        title: "Notifications that have dropped events",
         tone: Tone::Warning,
         path: "/notifications",
     },
@@ -143,11 +152,12 @@ fn answer(databases: &[Database<'_>], findings: &[Finding]) -> (Tone, String) {
     let count = |wanted: Tone| databases.iter().filter(|one| one.tone == wanted).count();
     let (bad, doubtful, good) = (count(Tone::Bad), count(Tone::Warning), count(Tone::Good));
     let total = format::count(bad + doubtful + good, "database");
+    let has_problem = findings.iter().any(|finding| finding.tone == Tone::Bad);
     if bad > 0 {
         (Tone::Bad, format!("No. At risk: {bad} of {total}."))
     } else if doubtful > 0 {
-        (Tone::Warning, format!("Check {doubtful} of {total}."))
-    } else if findings.iter().any(|finding| finding.tone == Tone::Bad) {
+        (if has_problem { Tone::Bad } else { Tone::Warning }, format!("Check {doubtful} of {total}."))
+    } else if has_problem {
         (Tone::Bad, "No. Something is stalled or failing.".to_owned())
     } else if !findings.is_empty() {
         (Tone::Warning, "Something needs attention.".to_owned())
