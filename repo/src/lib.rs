@@ -7,7 +7,7 @@
 //! - *layer*: a blob with manifest content that snapshots share ([`Sharing`]);
 //! - *meta*: the catalog objects of a snapshot ([`meta`]);
 //! - *info*: the summary of a snapshot that names all its parts ([`info`]). **It is written last: a snapshot exists
-//!   exactly when its info does.** Objects without an info are leftovers.
+//!   exactly when its info does.** [`verdict`] says when objects without an info are leftovers, and when a snapshot is damaged.
 //!
 //! A crash before the info is written leaves the packs, parts and meta of an unfinished job.
 //! [`Repository::delete_leftovers`] removes exactly those of one job, because every pack is in a folder named after the
@@ -16,9 +16,9 @@
 //! Every byte read back is checked against a BLAKE3: for blobs it is in the manifest; for parts, meta and info in their
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
-//! Modules, bottom to top: `format`, `period` | `crypto` | `repository` | `read` | `protect` | `log`, `write` | `archive` |
-//! `view` | `points` | `delete` | `verify` | `copy`, `prune`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public
-//! modules are exported here.
+//! Modules, bottom to top: `format`, `period` | `crypto`, `verdict` | `repository` | `read` | `protect` | `log`, `write` |
+//! `archive`, `examine` | `view` | `points` | `delete` | `verify` | `copy`, `prune`. The folders `format`, `read`, `protect`,
+//! `write` and `delete` are private; their public modules are exported here.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
@@ -27,6 +27,7 @@ mod compat;
 pub mod copy;
 pub mod crypto;
 mod delete;
+mod examine;
 mod format;
 pub mod log;
 mod offload;
@@ -36,6 +37,7 @@ mod protect;
 mod prune;
 mod read;
 pub mod repository;
+pub mod verdict;
 pub mod verify;
 pub mod view;
 mod write;

@@ -8,6 +8,7 @@ use crate::format::layout::SnapshotId;
 use crate::protect::lease::Remover;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
+use crate::verdict;
 use crate::verify::{Depth, Finding, Request, Scope, Selection, Stamp};
 use coffer_stdx::Result;
 use futures::FutureExt;
@@ -30,10 +31,9 @@ impl Repository {
         progress: &PruneProgress,
     ) -> Result<PruneReport> {
         let (mut report, lacking) = self.delete_unneeded(remover, dry_run, progress).await?;
-        if !lacking.is_empty() {
-            let found = self.record_lacking(lacking, remover.now_ms).boxed().await?;
-            let is_news =
-                |(id, _): &&(SnapshotId, Finding)| !report.problems.iter().any(|text| text.contains(&id.to_string()));
+        if !lacking.snapshots.is_empty() {
+            let found = self.record_lacking(&lacking, remover.now_ms).boxed().await?;
+            let is_news = |(id, _): &&(SnapshotId, Finding)| !lacking.reported.contains(id);
             let problem = found.iter().find(is_news).map(|(id, Finding { object, problem, .. })| {
                 format!("Snapshot {id} has a damaged object, '{object}': {problem}. Run VERIFY REPOSITORY, and then REPAIR SNAPSHOT")
             });
@@ -43,17 +43,18 @@ impl Repository {
     }
 
     /// Returns the damage that the health record did not have.
-    async fn record_lacking(&self, lacking: Lacking, now_ms: u64) -> Result<Vec<(SnapshotId, Finding)>> {
+    async fn record_lacking(&self, lacking: &Lacking, now_ms: u64) -> Result<Vec<(SnapshotId, Finding)>> {
         let (mut health, mut found) = (self.health().await?, Vec::new());
-        for (id, packs) in lacking {
-            let is_known = health.snapshots.get(&id).is_some_and(|known| known.damage().is_some())
+        for (id, packs) in &lacking.snapshots {
+            let is_known = health.snapshots.get(id).is_some_and(|known| known.damage().is_some())
                 || !packs.is_empty() && packs.iter().all(|pack| health.packs.contains_key(pack));
             if !is_known
                 && found.len() < MAX_CONFIRMED
-                && unless_transient(self.lacks_something(&id).await)?.unwrap_or(true)
-                && let Ok(Some(finding)) = unless_transient(self.confirm_damage(&id, now_ms).await)?
+                && unless_transient(self.verdict(id, verdict::Depth::Objects).await)?
+                    .is_ok_and(|one| one.damage().is_some())
+                && let Ok(Some(finding)) = unless_transient(self.confirm_damage(id, now_ms).await)?
             {
-                found.push((id, finding));
+                found.push((id.clone(), finding));
                 health = self.health().await?;
             }
         }

@@ -79,6 +79,7 @@ pub(crate) mod in_coverage {
                 newest: newest.cloned(),
                 gone: Vec::new(),
                 lost_globals: &BTreeSet::new(),
+                recorded: &BTreeMap::new(),
                 faults: &BTreeMap::new(),
                 unreadable: Default::default(),
                 now_ms,

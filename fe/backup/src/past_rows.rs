@@ -8,9 +8,10 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::history::Previous;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::state::State;
+use coffer_repo::verdict::is_damage;
 use coffer_repo::{SnapshotId, SnapshotInfo, SnapshotStatus};
 use coffer_stdx::time::now_ms;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use futures::future::try_join_all;
 use std::time::Duration;
 
@@ -125,7 +126,7 @@ async fn of_label(open: &coffer_repo::Repository, label: &str) -> Result<Vec<Cou
     let mut all = Vec::new();
     for entry in open.snapshots_of(label).await?.into_iter().filter(|entry| entry.status == SnapshotStatus::Complete) {
         let (info, tally) = match open.read_tallied(&SnapshotId::new(label, &entry.timestamp)?).await {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => continue,
+            Err(error) if is_damage(&error) => continue,
             read => read?,
         };
         let (mut left, mut rows) = (tally.rows.as_slice(), Vec::new());

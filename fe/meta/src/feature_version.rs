@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = CLAIMS;
+pub const KNOWN: u32 = READ_ONLY_DAMAGE;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -68,6 +68,9 @@ pub const LOSSES: u32 = 16;
 pub const CLAIMS: u32 = 17;
 /// A migration's backups are marked, and the restore of a standby keeps what has not changed.
 pub const MIGRATIONS: u32 = 17;
+
+/// The metadata also remembers damage in a READ ONLY repository.
+pub const READ_ONLY_DAMAGE: u32 = 18;
 
 /// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {

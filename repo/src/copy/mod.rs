@@ -22,6 +22,7 @@ use crate::format::layout::SnapshotId;
 use crate::format::record::Link;
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
+use crate::verdict::{DamageKind, Depth};
 use crate::verify::UsedPacks;
 use archive::Archives;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -159,11 +160,9 @@ impl<'a> Copier<'a> {
         let mut incomplete = 0;
         for one in Vec::from_iter(listed.extract_if(.., |one| one.entry.status == SnapshotStatus::Incomplete)) {
             let (label, timestamp) = (&one.entry.label, &one.entry.timestamp);
-            if self.labels.is_none() && self.source.info_was_lost(&SnapshotId::new(label, timestamp)?).await? {
-                report.entries.push(failure(
-                    label,
-                    Error::corrupt("it has lost its info in the source; copy it back there, or drop it"),
-                ));
+            let id = SnapshotId::new(label, timestamp)?;
+            if self.labels.is_none() && self.source.verdict(&id, Depth::Folder).await?.is(DamageKind::LostInfo) {
+                report.entries.push(failure(label, round::lost_info()));
             } else {
                 incomplete += 1;
             }

@@ -3,13 +3,14 @@
 use super::packs::{Mover, PackCopy};
 use super::report::Entry;
 use super::snapshot::{Snapshot, being_deleted};
-use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::layout::{PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::pack::FOOTER_BYTES;
 use crate::read::bulk_listing::Selection;
-use crate::read::health::{Health, OBJECTS_DELETED, UNLOCKED, Wanted};
+use crate::read::health::{Health, Wanted};
 use crate::read::snapshots::without_guards;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
+use crate::verdict::{Check, Damage, DamageKind, Depth, is_damage};
 use crate::verify::{PackContents, UsedPacks};
 use crate::write::references::References;
 use coffer_stdx::time::now_ms;
@@ -21,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(super) const MAX_SNAPSHOTS: usize = 32;
 /// A round takes no further snapshot once its snapshots reference this many packs.
 const MAX_REFERENCES: usize = 500_000;
-const UNCONFIRMED: &str = "objects were being deleted when it was copied here; copy it again";
 
 /// Snapshots whose metadata is read or written at once.
 const SNAPSHOTS_AT_ONCE: usize = 8;
@@ -40,6 +40,10 @@ pub(super) struct Round<'a> {
     wanted: BTreeMap<PackId, u64>,
     /// Those of them that the target has under a lock that is too weak.
     weakly_locked: BTreeSet<PackId>,
+}
+
+pub(super) fn lost_info() -> Error {
+    Error::corrupt("it has lost its info in the source; copy it back there, or drop it")
 }
 
 impl<'a> Round<'a> {
@@ -106,14 +110,13 @@ impl<'a> Round<'a> {
     /// Records an error that concerns one snapshot, and returns any other.
     async fn fail(&mut self, entry: Entry, error: Error) -> Result<()> {
         let error = match error.kind() {
-            ErrorKind::NotFound | ErrorKind::Corrupt => {
-                let objects = self.source.objects_of(&SnapshotId::new(&entry.label, &entry.timestamp)?).await?;
-                self.source.check_there().await?;
-                match objects.iter().any(|found| found.kind == ObjectKind::Info) {
-                    true => Error::corrupt(format!(
+            _ if is_damage(&error) => {
+                match self.source.verdict(&SnapshotId::new(&entry.label, &entry.timestamp)?, Depth::Folder).await? {
+                    verdict if verdict.is_removed() => Error::not_found("it was dropped from the source"),
+                    verdict if verdict.is(DamageKind::LostInfo) => lost_info(),
+                    _ => Error::corrupt(format!(
                         "it is damaged in the source ({error}). Run REPAIR SNAPSHOT there, and copy again"
                     )),
-                    false => Error::not_found("it was dropped from the source"),
                 }
             }
             ErrorKind::AlreadyExists | ErrorKind::Conflict | ErrorKind::NotSupported => error,
@@ -391,8 +394,8 @@ impl<'a> Round<'a> {
         for (at, (snapshot, _)) in self.members.iter().enumerate() {
             let mark = match &published[at] {
                 Err(_) if !self.target.has_info(&snapshot.id).await? => continue,
-                _ if confirmed[at].is_err() => Some(UNCONFIRMED.to_owned()),
-                Err(_) if snapshot.is_unlocked(self.target).await? => Some(UNLOCKED.to_owned()),
+                _ if confirmed[at].is_err() => Some(DamageKind::Unconfirmed),
+                Err(_) if snapshot.is_unlocked(self.target).await? => Some(DamageKind::UnlockedCopy),
                 _ => None,
             };
             let entry = health.snapshots.entry(snapshot.id.clone()).or_default();
@@ -405,19 +408,14 @@ impl<'a> Round<'a> {
             if let Some(problem) = source.wrong_rows(&snapshot.id).filter(|_| entry.wrong_rows().is_none()) {
                 (entry.metadata_damage, has_changed) = (Some(problem), true);
             }
-            let known = &mut entry.metadata_damage;
             if mark.is_none()
-                && known.as_deref() == Some(UNLOCKED)
+                && entry.has(DamageKind::UnlockedCopy)
                 && (self.target.lock_refusal().is_some() || self.target.lacks_lock_settings().await?)
             {
                 continue;
             }
-            let is_own = |text: &str| [UNCONFIRMED, UNLOCKED, OBJECTS_DELETED].contains(&text);
-            if known.as_deref().is_none_or(is_own) && *known != mark {
-                (*known, has_changed) = (mark, true);
-            }
+            has_changed |= entry.update(Check::Copy, mark.map(Damage::of_kind));
         }
-
         Ok(has_changed)
     }
 }

@@ -9,12 +9,13 @@ use crate::protect::intent::Intent;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently};
+use crate::verdict::is_damage;
 use crate::write::body::Failure;
 use crate::write::references::{References, Unusable};
 use crate::write::writer::{check_complete, object};
 use bytes::Bytes;
 use coffer_stdx::secret::is_secret_key;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use coffer_store::{ByteStream, PutOptions};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -213,7 +214,7 @@ impl Snapshot {
 
     async fn is_intact(&self, target: &Repository, object: &SnapshotObject) -> Result<bool> {
         match target.check_hash(&target.layout.path_of(&self.id, object), object.checksum).await {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => Ok(false),
+            Err(error) if is_damage(&error) => Ok(false),
             checked => checked.map(|()| true),
         }
     }

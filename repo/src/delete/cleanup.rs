@@ -112,8 +112,7 @@ impl Repository {
     }
 
     pub(super) async fn is_broken(&self, snapshot: &SnapshotId, owned: &Owned<'_>, contents: &Garbage) -> Result<bool> {
-        Ok(self.is_being_deleted(snapshot, owned, contents).await?
-            || unless_transient(self.lacks_something(snapshot).await)?.unwrap_or(false))
+        Ok(self.is_being_deleted(snapshot, owned, contents).await? || self.lacks_objects(snapshot).await?)
     }
 }
 

@@ -20,9 +20,11 @@ use crate::read::census::TopLevel;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, Stat, concurrently, concurrently_small, unless_transient};
 use crate::repository::shelf::Source;
+use crate::verdict::Folder;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{FutureExt, TryFutureExt};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 pub(crate) type ObjectKey = (SnapshotId, SnapshotObject);
 
@@ -48,14 +50,32 @@ pub(crate) struct Scan {
     pub(crate) strays: Vec<Stray>,
 }
 
-/// A snapshot, lease or [`Stray`] (unrecognized entry) whose references cannot be read.
+/// Something that may reference packs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Referrer {
+    /// The path of a [`Stray`] (unrecognized entry).
+    Stray(String),
+    /// The path of a lease.
+    Lease(String),
+    Snapshot(SnapshotId),
+}
+
+impl fmt::Display for Referrer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Referrer::Stray(path) => write!(f, "'{path}'"),
+            Referrer::Lease(path) => write!(f, "lease '{path}'"),
+            Referrer::Snapshot(id) => write!(f, "snapshot {id}"),
+        }
+    }
+}
+
+/// Why the references of a [`Referrer`] cannot be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Unreadable {
     pub(crate) error: Error,
     /// Whether the unreadable item could reference any pack, so that all packs must be kept.
     pub(crate) covers_all: bool,
-    /// What to do, with the punctuation that joins it to the error. Empty if the error says it.
-    advice: &'static str,
 }
 
 pub(crate) struct Collector<'a> {
@@ -76,7 +96,7 @@ pub(crate) struct Collector<'a> {
     pub(crate) roots: BTreeMap<ObjectKey, Result<Root>>,
     /// The `__info_` objects whose packs were already removed from the garbage.
     marked: BTreeSet<ObjectKey>,
-    pub(crate) unreadable: BTreeMap<String, Unreadable>,
+    pub(crate) unreadable: BTreeMap<Referrer, Unreadable>,
     /// The garbage that the last sweep left because of Object Lock.
     pub(crate) locked: Locked,
     /// Every lease seen so far whose job is not known to be over, even if it has been removed.
@@ -102,11 +122,11 @@ impl Scan {
     /// Snapshots with a `__meta_` object but no `__info_` or `__drop_` object. A copy tool may not have copied
     /// `__info_` yet, so their manifest parts protect packs until the folder itself is removed.
     pub(super) fn without_info(&self) -> Vec<&SnapshotId> {
-        let lacks_info = |objects: &Objects| {
-            let has = |kind| objects.keys().any(|object| object.kind == kind);
-            has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)
-        };
-        self.snapshots.iter().filter(|(_, objects)| lacks_info(objects)).map(|(id, _)| id).collect()
+        self.snapshots.keys().filter(|id| self.folder(id).may_have_lost_info()).collect()
+    }
+
+    pub(super) fn folder(&self, id: &SnapshotId) -> Folder {
+        Folder::of(id, self.snapshots.get(id).into_iter().flat_map(Objects::keys))
     }
 }
 
@@ -200,8 +220,8 @@ impl<'a> Collector<'a> {
     pub(crate) async fn mark(&mut self, scan: &Scan, garbage: &mut Garbage) -> Result<()> {
         for stray in &scan.strays {
             garbage.keep_all_packs();
-            let unreadable = Unreadable { error: Error::invalid(&*stray.problem), covers_all: true, advice: "" };
-            self.unreadable.insert(format!("'{}'", stray.path), unreadable);
+            let unreadable = Unreadable { error: Error::invalid(&*stray.problem), covers_all: true };
+            self.unreadable.insert(Referrer::Stray(stray.path.clone()), unreadable);
         }
         let mut infos = scan.infos();
         infos.retain(|key| !self.marked.contains(key));
@@ -228,7 +248,7 @@ impl<'a> Collector<'a> {
                     match self.salvages && error.kind() == ErrorKind::Corrupt {
                         // Use the manifest parts instead. A renamed snapshot fails here: its parts are rejected too.
                         true if self.mark_folder(scan, &key.0, garbage).await? => {}
-                        _ => self.keep_for_unreadable(format!("snapshot {}", key.0), error, None, garbage),
+                        _ => self.keep_for_unreadable(&key.0, error, None, garbage),
                     }
                 }
             }
@@ -276,7 +296,7 @@ impl<'a> Collector<'a> {
                 Err(error) => {
                     let root = self.roots.get(&key).and_then(|root| root.as_ref().ok());
                     let jobs = root.filter(|root| root.jobs_are_complete).map(|root| root.jobs.to_vec());
-                    self.keep_for_unreadable(format!("snapshot {}", key.0), error, jobs, garbage);
+                    self.keep_for_unreadable(&key.0, error, jobs, garbage);
                 }
             }
         }
@@ -302,10 +322,8 @@ impl<'a> Collector<'a> {
                 }
                 Err(error) => {
                     garbage.keep_all_packs();
-                    let advice =
-                        ". Make the file readable, or delete it while no cluster runs a job on this repository";
-                    let unreadable = Unreadable { error: error.clone(), covers_all: true, advice };
-                    self.unreadable.insert(format!("lease '{}'", found.path), unreadable);
+                    let unreadable = Unreadable { error: error.clone(), covers_all: true };
+                    self.unreadable.insert(Referrer::Lease(found.path.clone()), unreadable);
                 }
             }
         }
@@ -328,16 +346,16 @@ impl<'a> Collector<'a> {
                 Ok(evidence) => evidence.packs.iter().for_each(|pack| garbage.keep_pack(pack)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) if error.kind() == ErrorKind::Corrupt => is_intact = false,
-                Err(error) => self.keep_for_unreadable(format!("snapshot {id}"), error, None, garbage),
+                Err(error) => self.keep_for_unreadable(id, error, None, garbage),
             }
         }
         Ok(is_intact)
     }
 
-    /// Keeps the packs of `jobs`, or all packs, because `subject` cannot be read.
-    fn keep_for_unreadable(
+    /// Keeps the packs of `jobs`, or all packs, because the snapshot cannot be read.
+    pub(super) fn keep_for_unreadable(
         &mut self,
-        subject: String,
+        id: &SnapshotId,
         error: Error,
         jobs: Option<Vec<PackPrefix>>,
         garbage: &mut Garbage,
@@ -346,13 +364,20 @@ impl<'a> Collector<'a> {
             Some(jobs) => jobs.iter().for_each(|job| garbage.keep_packs_of(job)),
             None => garbage.keep_all_packs(),
         }
-        let advice = ". Make it readable or drop it";
-        self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none(), advice });
+        self.unreadable.insert(Referrer::Snapshot(id.clone()), Unreadable { error, covers_all: jobs.is_none() });
     }
 
     /// Messages about packs that were kept because some references were unreadable.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let explain = |(subject, Unreadable { error, covers_all, advice }): (&String, &Unreadable)| {
+        let explain = |(subject, Unreadable { error, covers_all }): (&Referrer, &Unreadable)| {
+            let advice = match subject {
+                // Its error says what to do.
+                Referrer::Stray(_) => "",
+                Referrer::Lease(_) => {
+                    ". Make the file readable, or delete it while no cluster runs a job on this repository"
+                }
+                Referrer::Snapshot(_) => ". Make it readable or drop it",
+            };
             let kept = if *covers_all { "all packs were kept" } else { "the packs that it may use were kept" };
             format!("Cannot read the references of {subject}, so {kept}: {error}{advice}, then run PRUNE REPOSITORY")
         };

@@ -4,7 +4,7 @@
 //! the info. The snapshots share the listings of each check, so one costs little more than its marker.
 
 use crate::delete::collector::Collector;
-use crate::delete::removal::{InUse, Target, marker_for, owned_by};
+use crate::delete::removal::{InUse, Target, marker_for};
 use crate::format::layout::PackPrefix;
 use crate::format::layout::SnapshotId;
 use crate::protect::lease::Remover;
@@ -100,7 +100,7 @@ impl Repository {
             let planned = async move {
                 let id = &snapshots[at];
                 let surveyed = self.survey_owners(id, &folder?.objects).await?;
-                let owned = owned_by(id, &surveyed, now_ms)?;
+                let owned = self.owned_by(id, &surveyed, now_ms).await?;
                 let (object, marker) = marker_for(id, &owned, PackPrefix::random())?;
                 Ok(Expiring {
                     at,

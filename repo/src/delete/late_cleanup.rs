@@ -2,14 +2,14 @@
 
 use super::cleanup::owner;
 use crate::FORMAT_VERSION;
-use crate::format::info::{DropMarker, MAX_INFO_BYTES, SnapshotInfo, parse_json};
+use crate::format::info::{DropMarker, MAX_INFO_BYTES, parse_json};
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::format::meta::SnapshotMeta;
-use crate::read::health::LEFT_UNLOCKED;
 use crate::read::ownership;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
-use coffer_stdx::{Error, ErrorKind, Result};
+use crate::verdict::{Check, Damage, DamageKind, Depth, Verdict};
+use coffer_stdx::Result;
 
 impl Repository {
     /// Keeps a cancelled job's snapshot if it has all its objects, and no DROP SNAPSHOT has begun to delete it. Otherwise
@@ -41,31 +41,14 @@ impl Repository {
             self.delete(path, false).await?;
         }
         let info = self.read_info(snapshot).await?;
-        match self.check_packs_usable(&info).await {
-            Err(error) if error.kind() == ErrorKind::Corrupt => {
-                self.record_metadata_damage(snapshot, error.message()).await?
-            }
-            checked => checked?,
+        if let Verdict::Damaged(damage) = self.verdict(snapshot, Depth::Records).await?
+            && matches!(damage.kind, DamageKind::Missing | DamageKind::Corrupt | DamageKind::RecordedPack)
+        {
+            self.record_check(snapshot, Check::Read, Some(damage)).await?;
         }
-        self.lock_or_mark(snapshot, &info).await.map(|()| true)
-    }
-
-    async fn check_packs_usable(&self, info: &SnapshotInfo) -> Result<()> {
-        let (references, known) = (self.references_in(info).await?, self.unusable_objects().await?);
-        let unusable = references.unusable(&known, &self.packs_of(&references.jobs()).await?);
-        let damaged = |pack| Err(Error::corrupt(format!("'{}' is truncated or damaged", self.layout.pack(pack))));
-        unusable.first().map_or(Ok(()), damaged)
-    }
-
-    /// Fails after marking the snapshot, so that the job's next cleanup tries again.
-    async fn lock_or_mark(&self, snapshot: &SnapshotId, info: &SnapshotInfo) -> Result<()> {
-        let (locked, mut health) = (unless_transient(self.lock_if_unlocked(info).await)?, self.health().await?);
-        let known = &mut health.snapshots.entry(snapshot.clone()).or_default().metadata_damage;
-        let mark = locked.is_err().then(|| LEFT_UNLOCKED.to_owned());
-        if known.as_deref().is_none_or(|text| text == LEFT_UNLOCKED) && *known != mark {
-            *known = mark;
-            self.write_health(&mut health).await?;
-        }
-        locked
+        // After a refused lock, the job's next cleanup tries again.
+        let locked = unless_transient(self.lock_if_unlocked(&info).await)?;
+        let unlocked = locked.is_err().then(|| Damage::of_kind(DamageKind::UnlockedLeftover));
+        self.record_check(snapshot, Check::Cleanup, unlocked).await.and(locked).map(|()| true)
     }
 }

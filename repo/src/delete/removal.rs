@@ -6,7 +6,8 @@
 //! belong to the snapshot.
 //!
 //! If the storage is too full for the marker, deleting `__info_` takes its place, because holds and jobs check for that
-//! object too. The marker is written as soon as it fits. A crash before then leaves an incomplete snapshot.
+//! object too. The marker is written as soon as it fits. A crash before then leaves a snapshot that has lost its info,
+//! which stays until it is dropped again.
 
 use crate::FORMAT_VERSION;
 use crate::delete::collector::{Collector, Scan};
@@ -19,6 +20,7 @@ use crate::protect::lease::{FoundLease, Lease, Remover};
 use crate::read::ownership::{self, Owned, Owner, Surveyed};
 use crate::repository::Repository;
 use crate::repository::objects::if_present;
+use crate::verdict::{DamageKind, Folder};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes, read_all};
@@ -58,7 +60,7 @@ impl Repository {
         in_use: InUse<'_>,
     ) -> Result<(Removed, Vec<String>)> {
         let folder = self.survey(snapshot).await?;
-        let owned = owned_by(snapshot, &folder, remover.now_ms)?;
+        let owned = self.owned_by(snapshot, &folder, remover.now_ms).await?;
         let mut collector = Collector::new(self, remover);
         self.check_unprotected(snapshot, &owned, &mut collector).await?;
         self.check_no_stray_holds(&[snapshot]).await?.into_iter().collect::<Result<()>>()?;
@@ -112,6 +114,25 @@ impl Repository {
         }
         warnings.extend(self.hidden_locks_warning());
         Ok((Removed { shared_packs: packs - garbage.packs.len() - locked.packs.len() }, warnings))
+    }
+
+    /// The objects that belong to the snapshot. Fails for a recent snapshot that has neither an `__info_` nor a `__drop_`
+    /// object and has not lost its info, since another cluster may still be writing it.
+    pub(super) async fn owned_by<'a>(&self, id: &SnapshotId, folder: &'a [Surveyed], now_ms: u64) -> Result<Owned<'a>> {
+        if folder.is_empty() {
+            return Err(Error::not_found(format!("snapshot {id} does not exist")));
+        }
+        let names = Folder::of(id, folder.iter().map(|found| &found.object));
+        let expired = id.timestamp() < timestamp_text(now_ms.saturating_sub(ABANDONED_MS)).as_str()
+            || names.may_have_lost_info() && self.verdict_by_names(id, names).await?.is(DamageKind::LostInfo);
+        if expired || folder.iter().any(Surveyed::is_root) {
+            return Ok(ownership::decide(folder, Owner::Snapshot { expired }));
+        }
+        Err(Error::conflict(format!(
+            "snapshot {id} is not complete: a backup of this or another cluster may be writing it; wait for it or cancel \
+             it. PRUNE REPOSITORY removes it once its lease has expired, and it can be dropped {} days later",
+            ABANDONED_MS / 86_400_000
+        )))
     }
 
     /// The snapshot's objects except `__info_`, and all packs of its own job and of the jobs whose packs it reuses.
@@ -333,21 +354,4 @@ pub(super) fn marker_for(
     let bytes = to_json_within(&marker, MAX_MARKER_BYTES, "the drop marker")?;
     let (timestamp, checksum) = (snapshot.timestamp().to_owned(), Checksum::of(&bytes));
     Ok((SnapshotObject { timestamp, kind: ObjectKind::Drop, checksum }, bytes))
-}
-
-/// The objects that belong to the snapshot. Fails for a recent snapshot without an `__info_` or `__drop_` object, since
-/// another cluster may still be writing it.
-pub(super) fn owned_by<'a>(snapshot: &SnapshotId, folder: &'a [Surveyed], now_ms: u64) -> Result<Owned<'a>> {
-    if folder.is_empty() {
-        return Err(Error::not_found(format!("snapshot {snapshot} does not exist")));
-    }
-    let expired = snapshot.timestamp() < timestamp_text(now_ms.saturating_sub(ABANDONED_MS)).as_str();
-    if expired || folder.iter().any(Surveyed::is_root) {
-        return Ok(ownership::decide(folder, Owner::Snapshot { expired }));
-    }
-    Err(Error::conflict(format!(
-        "snapshot {snapshot} is not complete: a backup of this or another cluster may be writing it; wait for it or cancel \
-         it. PRUNE REPOSITORY removes it once its lease has expired, and it can be dropped {} days later",
-        ABANDONED_MS / 86_400_000
-    )))
 }

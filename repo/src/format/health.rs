@@ -1,17 +1,12 @@
 //! The content of a health record, which stores verification results.
 
 use crate::format::checksum::Checksum;
-use crate::format::info::{SnapshotInfo, is_default};
+use crate::format::info::is_default;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::pack::BlobEntry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How the `metadata_damage` of a snapshot begins if a drill has found wrong rows in it. This text is part of the format.
-pub(crate) const WRONG_ROWS: &str = "a drill found wrong rows";
-/// These two precede the ids at the end of that text, and are part of the format too.
-const DATABASE: &str = " (database ";
-const CLUSTER: &str = " of cluster ";
 /// Per snapshot. The newest stay.
 const MAX_DRILLED_RANGES: usize = 64;
 
@@ -69,17 +64,6 @@ impl SnapshotHealth {
     pub fn damage(&self) -> Option<&str> {
         self.metadata_damage.as_deref().or(self.data_damage.as_deref())
     }
-
-    pub(crate) fn wrong_rows(&self) -> Option<String> {
-        self.metadata_damage.clone().filter(|text| text.starts_with(WRONG_ROWS))
-    }
-
-    pub(crate) fn merge(&mut self, other: SnapshotHealth) {
-        self.checked_ms = self.checked_ms.max(other.checked_ms);
-        self.verified_ms = self.verified_ms.max(other.verified_ms);
-        self.metadata_damage = other.wrong_rows().or(self.metadata_damage.take()).or(other.metadata_damage);
-        self.data_damage = self.data_damage.take().or(other.data_damage);
-    }
 }
 
 /// The partitions of a snapshot that passed drills have read: the first and last id of each range, and the time.
@@ -114,6 +98,9 @@ pub(crate) struct HealthRecord {
     pub(crate) replaces: BTreeSet<Checksum>,
     pub(crate) packs: Vec<PackDamage>,
     pub(crate) snapshots: Vec<SnapshotEntry>,
+    /// Some of the archive's damaged segments.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) segments: BTreeSet<PackPrefix>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -125,73 +112,4 @@ pub(crate) struct SnapshotEntry {
     pub(crate) drilled: Option<Drilled>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) covered_ms: Option<u64>,
-}
-
-/// A drill's finding about one snapshot and its copies.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct WrongRows {
-    pub(crate) id: SnapshotId,
-    pub(crate) identity: String,
-    pub(crate) problem: String,
-}
-
-impl WrongRows {
-    /// `identity` comes from [`WrongRows::identity_of`], and `problem` from [`WrongRows::problem_in`].
-    pub fn new(id: SnapshotId, identity: String, problem: String) -> WrongRows {
-        WrongRows { id, identity, problem }
-    }
-
-    /// The mark that repositories store for this finding.
-    pub fn mark(&self) -> Option<Mark> {
-        Mark::parse(&self.id, &self.problem)
-    }
-
-    /// Tells a snapshot's copies from other snapshots with the same label and timestamp.
-    pub fn identity_of(info: &SnapshotInfo) -> String {
-        format!("{}/{}", info.pack_prefix, info.meta.name)
-    }
-
-    /// The text of the mark. It ends with the snapshot's source, because the snapshot's info may get lost.
-    pub fn problem_in(info: &SnapshotInfo, partition: &str) -> String {
-        format!(
-            "{WRONG_ROWS} in {partition}, which REPAIR cannot correct. Take a full backup, drill that, and drop this \
-             snapshot{DATABASE}{}{CLUSTER}{})",
-            info.database_id, info.cluster_id
-        )
-    }
-}
-
-/// What a repository's mark of wrong rows says, even after its snapshot is gone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Mark {
-    /// The marked snapshot.
-    pub id: SnapshotId,
-    /// The id of the cluster that took the snapshot.
-    pub cluster_id: String,
-    /// The database's id in that cluster.
-    pub database_id: u64,
-}
-
-impl Mark {
-    /// `problem` comes from [`WrongRows::problem_in`].
-    pub(crate) fn parse(id: &SnapshotId, problem: &str) -> Option<Mark> {
-        let (database, cluster) = problem.rsplit_once(DATABASE)?.1.strip_suffix(')')?.split_once(CLUSTER)?;
-        Some(Mark { id: id.clone(), cluster_id: cluster.to_owned(), database_id: database.parse().ok()? })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stored_mark_names_its_source_whatever_the_partition_is_called() {
-        let id = SnapshotId::new("s", "2026-01-01-00-00-00").unwrap();
-        let stored = "a drill found wrong rows in d.t (database 1 of cluster x), which REPAIR cannot correct. Take a full \
-                      backup, drill that, and drop this snapshot (database 10004 of cluster 7f3a)";
-        let mark = Mark::parse(&id, stored).unwrap();
-        assert_eq!((mark.cluster_id.as_str(), mark.database_id), ("7f3a", 10004));
-    }
 }

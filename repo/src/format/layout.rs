@@ -320,6 +320,12 @@ impl Layout {
         format!("{}/{PROBE_PREFIX}{unique}", self.root)
     }
 
+    /// Whether `path` is a [probe](Layout::probe) with a random name, which nothing needs after its test.
+    pub(crate) fn is_write_test(&self, path: &str) -> bool {
+        let unique = self.below_root(path).strip_prefix(PROBE_PREFIX);
+        unique.is_some_and(|unique| unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    }
+
     /// The path of the marker object that records that the repository uses Object Lock.
     pub(crate) fn lock_probe(&self) -> String {
         self.probe("locks")

@@ -4,8 +4,8 @@ use super::compute;
 use super::model::{Markers, Marks, RecoveryPoint, Stored, Surveyed};
 use crate::archive::Ending;
 use crate::archive::segment::Damage;
-use crate::format::health::WRONG_ROWS;
 use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::verdict::{DamageKind, stored};
 use crate::view::list::Listed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,7 +111,12 @@ impl DatabasePoints {
 
     /// Whether a drill has found wrong rows in any of its snapshots.
     pub fn has_wrong_rows(&self) -> bool {
-        self.points.iter().flat_map(|point| &point.damage).any(|damage| damage.starts_with(WRONG_ROWS))
+        self.points.iter().flat_map(|point| &point.damage).any(|damage| stored::decode(damage) == DamageKind::WrongRows)
+    }
+
+    /// The snapshots that a replay could not read.
+    pub fn unreadable_snapshots(&self) -> impl Iterator<Item = &SnapshotId> {
+        self.unreadable_bases.keys()
     }
 
     /// The points, by start.

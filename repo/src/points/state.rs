@@ -8,9 +8,11 @@ use crate::archive::{Ending, Located};
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::repository::Repository;
 use crate::repository::summary_cache::{MAX_REPLAYED_BYTES, SMALL_BYTES};
+use crate::verdict::is_damage;
 use bytes::Bytes;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::StreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Repository {
@@ -63,6 +65,10 @@ impl Repository {
         for (id, problem) in &database.unreadable_bases {
             self.record_metadata_damage(id, problem).await?;
         }
+        let segments = Vec::from_iter(database.discovered.iter().map(|(id, _)| *id));
+        if !segments.is_empty() {
+            self.record_segments(&segments, &BTreeSet::new()).await?;
+        }
         for (id, found) in &database.discovered {
             let known = self.segment_damage(*id).await?;
             if known.as_ref().is_none_or(|known| found.record < known.record) {
@@ -109,10 +115,7 @@ impl Repository {
             Err(error) => return Err(error),
         };
         let (info, meta) = match read {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
-                    && !database.unreadable_bases.contains_key(&base) =>
-            {
+            Err(error) if is_damage(&error) && !database.unreadable_bases.contains_key(&base) => {
                 self.check_snapshot_there(&base).await?;
                 database.add_unreadable_snapshot(base, error.message());
                 return Ok(None);

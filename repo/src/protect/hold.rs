@@ -4,11 +4,12 @@
 //! checks for a hold, so at least one of the two operations sees the other. On full storage, a drop deletes
 //! `__info_` instead of writing a marker, and puts it back if it then finds a hold.
 
-use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, timestamp_in};
+use crate::format::layout::{SnapshotId, timestamp_in};
 use crate::format::stray::{Stray, is_opaque};
 use crate::read::census::TopLevel;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
+use crate::verdict::Folder;
 use coffer_stdx::{Error, Result};
 use coffer_store::Entry;
 use futures::FutureExt;
@@ -44,10 +45,8 @@ impl Repository {
     ) -> Result<Vec<(SnapshotId, String)>> {
         let mut lost = Vec::new();
         for held in holds.iter().filter(|held| !is_complete(held)).collect::<Vec<_>>() {
-            let objects = self.objects_of(held).await?;
-            let has = |kind| objects.iter().any(|object| object.kind == kind);
             // With a marker, the hold was refused.
-            if has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop) {
+            if Folder::of(held, &self.objects_of(held).await?).may_have_lost_info() {
                 let problem = format!(
                     "Snapshot {held} is on hold but cannot be restored, because its info object is gone. Copy it from \
                      another repository, or release the hold"
@@ -122,29 +121,5 @@ impl Repository {
         found.extend(self.small_entries(&folder).await?);
         found.retain(|entry| is_opaque(entry) || timestamp_in(self.layout.below_root(entry.path())).is_some());
         Ok(found)
-    }
-
-    /// Fails with `Conflict` while the snapshot is being dropped, and with `NotFound` afterwards.
-    pub async fn check_not_dropped(&self, snapshot: &SnapshotId) -> Result<()> {
-        self.check_listed_not_dropped(snapshot, &self.objects_of(snapshot).await?).await
-    }
-
-    pub(crate) async fn check_listed_not_dropped(
-        &self,
-        snapshot: &SnapshotId,
-        objects: &[SnapshotObject],
-    ) -> Result<()> {
-        if objects.iter().any(|object| object.kind == ObjectKind::Drop) {
-            return Err(Error::conflict(format!(
-                "snapshot {snapshot} is being dropped. If that was interrupted, run DROP SNAPSHOT again to complete it"
-            )));
-        }
-        // A listing is not atomic and may miss a concurrent drop's marker, so recheck that `__info_` exists.
-        match objects.iter().find(|object| object.kind == ObjectKind::Info) {
-            Some(info) if self.exists(&self.layout.path_of(snapshot, info)).await? => Ok(()),
-            _ => Err(Error::not_found(format!(
-                "snapshot {snapshot} does not exist or is not complete: see SHOW SNAPSHOT"
-            ))),
-        }
     }
 }

@@ -84,12 +84,16 @@ pub(crate) struct FoundLease {
 }
 
 impl FoundLease {
-    /// Whether a backup or a copy is, or was, writing this snapshot.
-    pub(crate) fn writes(&self, id: &SnapshotId) -> bool {
-        self.content.as_ref().is_ok_and(|lease| {
-            lease.writes.as_ref().is_some_and(|new| new.snapshot == *id)
-                || !self.copies.is_empty() && lease.reads.contains(id)
+    /// The snapshots that a backup or a copy is, or was, writing.
+    pub(crate) fn written(&self) -> impl Iterator<Item = &SnapshotId> {
+        self.content.iter().flat_map(|lease| {
+            let copied = lease.reads.iter().filter(|_| !self.copies.is_empty());
+            lease.writes.iter().map(|new| &new.snapshot).chain(copied)
         })
+    }
+
+    pub(crate) fn writes(&self, id: &SnapshotId) -> bool {
+        self.written().any(|written| written == id)
     }
 }
 

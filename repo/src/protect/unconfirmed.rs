@@ -5,10 +5,11 @@
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
 use crate::format::info::{parse_json, to_json_within};
-use crate::format::layout::{ObjectKind, SnapshotId};
-use crate::read::health::{Health, NOT_LOCKED_YET, OBJECTS_DELETED, UNCONFIRMED_PREFIX, Wanted};
+use crate::format::layout::SnapshotId;
+use crate::read::health::{Health, UNCONFIRMED_PREFIX, Wanted};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
+use crate::verdict::{Damage, DamageKind, Depth, Folder};
 use coffer_stdx::Result;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
@@ -45,11 +46,11 @@ impl Repository {
         let check = |path: String| async move { unless_transient(self.check_unconfirmed(&path, wanted).await) }.boxed();
         let found = concurrently(Vec::from_iter(health.unconfirmed.keys().cloned()), check).await?;
         for ((path, written_ms), found) in health.unconfirmed.iter().zip(found) {
-            if let Ok(Some((id, problem))) = found {
+            if let Ok(Some((id, kind))) = found {
                 let known = &mut health.snapshots.entry(id.clone()).or_default().metadata_damage;
                 if known.is_none() {
-                    *known = Some(problem.to_owned());
-                    health.derived.insert(id, problem);
+                    *known = Some(Damage::of_kind(kind).problem);
+                    health.derived.insert(id, kind);
                 }
             } else if matches!(wanted, Wanted::All)
                 && coffer_stdx::time::now_ms().saturating_sub(*written_ms) > SETTLED_MS
@@ -60,21 +61,19 @@ impl Repository {
         Ok(health)
     }
 
-    async fn check_unconfirmed(&self, path: &str, wanted: Wanted<'_>) -> Result<Option<(SnapshotId, &'static str)>> {
+    async fn check_unconfirmed(&self, path: &str, wanted: Wanted<'_>) -> Result<Option<(SnapshotId, DamageKind)>> {
         let Marker { snapshot, needs_lock, .. } =
             parse_json(&self.read_small(path, MAX_MARKER_BYTES).await?, path, FORMAT_VERSION)?;
         if !wanted.has(&snapshot) {
             return Ok(None);
         }
-        let is_broken = self.lacks_something(&snapshot).await?;
-        // A drop deletes the info first, so look for that last.
-        let objects = self.objects_of(&snapshot).await?;
-        let Some(info) = objects.iter().find(|object| object.kind == ObjectKind::Info) else { return Ok(None) };
-        if is_broken {
-            return Ok(Some((snapshot, OBJECTS_DELETED)));
+        match self.verdict(&snapshot, Depth::Objects).await? {
+            verdict if verdict.is(DamageKind::Missing) => return Ok(Some((snapshot, DamageKind::ObjectsDeleted))),
+            verdict if verdict.is_removed() || !needs_lock => return Ok(None),
+            _ => {}
         }
-        let path = self.layout.path_of(&snapshot, info);
-        let is_unlocked = needs_lock && self.lacks_lock(&path, &self.read_info(&snapshot).await?).await?;
-        Ok(is_unlocked.then_some((snapshot, NOT_LOCKED_YET)))
+        let Some(info) = Folder::of(&snapshot, &self.objects_of(&snapshot).await?).infos.pop() else { return Ok(None) };
+        let (path, info) = (self.layout.path_of(&snapshot, &info), self.read_info_object(&snapshot, &info).await?);
+        Ok(self.lacks_lock(&path, &info).await?.then_some((snapshot, DamageKind::NotLockedYet)))
     }
 }

@@ -5,26 +5,18 @@
 
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
-use crate::format::health::{Drilled, HealthRecord, Mark, PackDamage, SnapshotEntry, SnapshotHealth};
+use crate::format::health::{Drilled, HealthRecord, PackDamage, SnapshotEntry, SnapshotHealth};
 use crate::format::info::{parse_json, to_json_within};
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently, if_present};
 use crate::repository::summary_cache::KnownHealth;
+use crate::verdict::stored::Mark;
+use crate::verdict::{Check, Damage, DamageKind};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The damage that a deleter records for a snapshot which lacks objects. A copy that passes its checks clears it.
-pub(crate) const OBJECTS_DELETED: &str = "objects that it needs have been deleted; copy it again, or take a new backup";
-/// What a copy records for a snapshot that it could not lock. A verification keeps it while the repository asks for locks.
-pub(crate) const UNLOCKED: &str = "it could not be locked when it was copied here; copy it again";
-/// What a listing says of an unconfirmed copy without its lock. It is never stored.
-pub(crate) const NOT_LOCKED_YET: &str = "it is not locked yet; unless its copy is still running, copy it again";
-/// Like [`UNLOCKED`], for the snapshot that a cancelled backup has left.
-pub(crate) const LEFT_UNLOCKED: &str =
-    "its backup was cancelled, and the storage refuses to lock it; allow locking, or drop it";
 
 /// How the names of the markers of `protect::unconfirmed` begin.
 pub(crate) const UNCONFIRMED_PREFIX: &str = "unconfirmed.";
@@ -32,6 +24,8 @@ pub(crate) const UNCONFIRMED_PREFIX: &str = "unconfirmed.";
 pub(crate) const REWRITE_PREFIX: &str = "rewrite.";
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 const MAX_RECORDED_PACKS: usize = 100_000;
+/// One damaged segment is enough to raise the alarm, and each costs a reader a request after it has expired.
+pub(crate) const MAX_RECORDED_SEGMENTS: usize = 16;
 /// Maximum read attempts when a concurrent writer replaces the records.
 const READ_ATTEMPTS: u32 = 8;
 
@@ -42,7 +36,7 @@ pub(crate) struct Health {
     pub(crate) snapshots: BTreeMap<SnapshotId, SnapshotHealth>,
     /// Stored only for the entries of `snapshots`.
     pub(crate) drilled: BTreeMap<SnapshotId, Drilled>,
-    /// For an unverified snapshot, since when each job of a continuous verification has read its manifests.
+    /// Since when each job of a continuous verification has covered a snapshot that no whole pass has verified yet.
     pub(crate) covered_ms: BTreeMap<SnapshotId, u64>,
     /// All stored marks of wrong rows, wanted or not.
     pub(crate) marks: BTreeMap<SnapshotId, Mark>,
@@ -59,7 +53,11 @@ pub(crate) struct Health {
     /// The markers that the next write deletes.
     pub(crate) settled: Vec<String>,
     /// The damage that markers led to. It is not stored, because a running copy may be about to end it.
-    pub(crate) derived: BTreeMap<SnapshotId, &'static str>,
+    pub(crate) derived: BTreeMap<SnapshotId, DamageKind>,
+    /// All snapshots with stored damage, wanted or not.
+    pub(crate) damaged: BTreeSet<SnapshotId>,
+    /// Some of the archive's damaged segments. Each has the details in its own `damage` object.
+    pub(crate) segments: BTreeSet<PackPrefix>,
 }
 
 /// Which verification results a reader needs. The records are always listed anew.
@@ -100,6 +98,9 @@ impl Health {
         for (_, record) in current {
             let Ok(record) = record.map_err(|error| health.unreadable = Some(error)) else { continue };
             health.packs.extend(record.packs.iter().map(|damage| (damage.pack, damage.clone())));
+            health.segments.extend(&record.segments);
+            let damaged = record.snapshots.iter().filter(|entry| entry.health.damage().is_some());
+            health.damaged.extend(damaged.map(|entry| entry.snapshot.clone()));
             let mark = |entry: &SnapshotEntry| Mark::parse(&entry.snapshot, &entry.health.wrong_rows()?);
             health.marks.extend(record.snapshots.iter().filter_map(mark).map(|mark| (mark.id.clone(), mark)));
             for entry in record.snapshots.iter().filter(|entry| wanted.has(&entry.snapshot)) {
@@ -131,14 +132,29 @@ impl Repository {
 
     /// Records that a snapshot's meta or manifest cannot be read, until a verification of the snapshot finds otherwise.
     pub async fn record_metadata_damage(&self, id: &SnapshotId, problem: &str) -> Result<()> {
-        let mut health = self.recorded_health(Wanted::All).await?;
-        let known = &mut health.snapshots.entry(id.clone()).or_default().metadata_damage;
-        if known.replace(problem.to_owned()).is_some() { Ok(()) } else { self.write_health(&mut health).await }
+        self.record_check(id, Check::Read, Some(Damage::of_stored(problem))).await
     }
 
-    pub(crate) fn unrecorded_damage_of(&self, id: &SnapshotId) -> Option<String> {
+    /// Stores what `check` has found in a snapshot, if that changes its entry.
+    pub(crate) async fn record_check(&self, id: &SnapshotId, check: Check, found: Option<Damage>) -> Result<()> {
+        let mut health = self.recorded_health(Wanted::All).await?;
+        let has_changed = health.snapshots.entry(id.clone()).or_default().update(check, found);
+        if has_changed { self.write_health(&mut health).await } else { Ok(()) }
+    }
+
+    /// Adds damaged segments to the health record, so that every cluster learns of them without listing the archive, and
+    /// removes the `healed` ones.
+    pub(crate) async fn record_segments(&self, damaged: &[PackPrefix], healed: &BTreeSet<PackPrefix>) -> Result<()> {
+        let mut health = self.recorded_health(Wanted::All).await?;
+        let earlier = health.segments.difference(healed).filter(|id| !damaged.contains(id));
+        let segments = damaged.iter().chain(earlier).copied().take(MAX_RECORDED_SEGMENTS).collect();
+        let has_changed = std::mem::replace(&mut health.segments, segments) != health.segments;
+        if has_changed { self.write_health(&mut health).await } else { Ok(()) }
+    }
+
+    pub(crate) fn unrecorded_damage_of(&self, id: &SnapshotId) -> Option<Damage> {
         self.suspect_labels.get(id.label()).filter(|last| id.timestamp() <= last.as_str())?;
-        Some("a job could not read all of it; run REPAIR SNAPSHOT".to_owned())
+        Some(Damage::new(DamageKind::Remembered, "a job could not read all of it; run REPAIR SNAPSHOT"))
     }
 
     pub(crate) async fn damaged_packs(&self) -> Result<BTreeSet<PackId>> {
@@ -218,7 +234,9 @@ impl Repository {
         self.delete_all(std::mem::take(&mut health.settled)).await?;
         let mut snapshots = health.snapshots.clone();
         for (id, known) in &mut snapshots {
-            known.metadata_damage.take_if(|text| health.derived.get(id) == Some(&text.as_str()));
+            if health.derived.get(id).is_some_and(|kind| known.has(*kind)) {
+                known.metadata_damage = None;
+            }
         }
         let snapshots = snapshots.into_iter();
         let record = HealthRecord {
@@ -234,6 +252,7 @@ impl Repository {
                     health: own,
                 })
                 .collect(),
+            segments: health.segments.clone(),
         };
         let bytes = to_json_within(&record, MAX_RECORD_BYTES, "the verification results")?;
         let name = Checksum::of(&bytes);
@@ -258,6 +277,7 @@ mod tests {
             nonce: PackPrefix::random(),
             replaces: replaces.iter().copied().collect(),
             packs: Vec::new(),
+            segments: BTreeSet::new(),
             snapshots: vec![SnapshotEntry { drilled: None, covered_ms: None, snapshot, health }],
         }))
     }

@@ -20,8 +20,6 @@ pub(crate) struct Evidence {
     pub(crate) tablets: BTreeSet<u64>,
     /// Packs that a manifest part references.
     pub(crate) packs: BTreeSet<PackId>,
-    /// Whether it is the `__meta_` object of a snapshot in a vault.
-    pub(crate) is_native: bool,
 }
 
 /// A snapshot object with the ownership evidence read from it.
@@ -38,7 +36,7 @@ pub(crate) struct Surveyed {
 pub(crate) enum Owner {
     /// A job of this cluster, described by its catalog record.
     Job(Evidence),
-    /// The snapshot with this label and timestamp. `expired`: it is so old that no job can still be writing it.
+    /// The snapshot with this label and timestamp. `expired`: no job can still be writing it.
     Snapshot { expired: bool },
 }
 

@@ -112,12 +112,15 @@ impl Repository {
                 let stored = self.read_stored_info(snapshot, object).await?;
                 Ok((stored.info, stored.tally.unwrap_or_default()))
             }
-            _ => Err(Error::conflict(format!(
-                "snapshot {snapshot} has {} info files in repository '{}': two clusters wrote it at once",
-                infos.len(),
-                self.info().name
-            ))),
+            _ => Err(self.several_infos(snapshot, infos.len())),
         }
+    }
+
+    pub(crate) fn several_infos(&self, snapshot: &SnapshotId, count: usize) -> Error {
+        Error::conflict(format!(
+            "snapshot {snapshot} has {count} info files in repository '{}': two clusters wrote it at once",
+            self.info().name
+        ))
     }
 
     /// The sorted paths and sizes of a snapshot's objects in its label's folder. Costs one listing.
@@ -201,27 +204,27 @@ impl Repository {
         Ok((path, bytes))
     }
 
+    /// Streams an object that may be large, and compares it with the BLAKE3 in its name.
+    pub(crate) async fn check_hash(&self, path: &str, checksum: Checksum) -> Result<()> {
+        let (mut body, mut hasher) = (self.store.get(path, None).await?, blake3::Hasher::new());
+        while let Some(chunk) = body.try_next().await? {
+            hasher.update(&chunk);
+        }
+        if Checksum::finish(&hasher) == checksum {
+            return Ok(());
+        }
+        Err(Error::corrupt("the content does not match the BLAKE3 in its name"))
+    }
+
     /// The objects with a snapshot's label and timestamp, except the dummy manifest part of `protect::guard`.
     pub(crate) async fn objects_of(&self, snapshot: &SnapshotId) -> Result<Vec<SnapshotObject>> {
         let objects = self.folder(snapshot.label()).await?.into_iter().map(|(object, _)| object);
         Ok(objects.filter(|object| object.timestamp == snapshot.timestamp()).collect())
     }
 
+    /// For the steps of a protocol that depend on the info alone. [`Repository::verdict`] tells why an info is absent.
     pub(crate) async fn has_info(&self, snapshot: &SnapshotId) -> Result<bool> {
         Ok(self.objects_of(snapshot).await?.iter().any(|object| object.kind == ObjectKind::Info))
-    }
-
-    /// Fails if the snapshot has been dropped or the repository is unmounted. Call it before reporting an unreadable
-    /// object as damage. A `__drop_` marker alone does not count, because a drop deletes nothing before the info.
-    pub async fn check_snapshot_there(&self, snapshot: &SnapshotId) -> Result<()> {
-        let has_info = self.has_info(snapshot).await?;
-        self.check_there().await?;
-        if has_info {
-            return Ok(());
-        }
-        Err(Error::not_found(format!(
-            "snapshot {snapshot} does not exist any more, because it was removed while it was being read; see SHOW SNAPSHOT"
-        )))
     }
 
     /// The objects in the folder of a label, except the dummy manifest parts of `protect::guard`.

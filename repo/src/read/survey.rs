@@ -164,7 +164,6 @@ pub(crate) fn evidence_of_meta(meta: &SnapshotMeta) -> Evidence {
     Evidence {
         jobs: meta.pack_prefix.parse::<PackPrefix>().into_iter().collect(),
         tablets: partitions.flat_map(|partition| partition.tablets.iter().copied()).collect(),
-        is_native: meta.format == crate::NATIVE_SNAPSHOT_VERSION,
         ..Evidence::default()
     }
 }

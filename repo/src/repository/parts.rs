@@ -10,9 +10,10 @@ use crate::format::manifest_reader::ManifestReader;
 use crate::format::meta::SnapshotMeta;
 use crate::format::pack::BlobEntry;
 use crate::offload::offload;
+use crate::verdict::is_damage;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::future::try_join_all;
 
@@ -82,7 +83,6 @@ impl Repository {
                 failed => (failed, second.await),
             },
         };
-        let is_damage = |error: &Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt);
         match both {
             (Ok(bytes), Ok(_)) => Ok((bytes, true)),
             (Ok(bytes), Err(error)) | (Err(error), Ok(bytes)) => {

@@ -2,8 +2,9 @@
 
 use super::Repository;
 use crate::crypto::{encrypt_with_digests, plain_size};
+use crate::verdict::is_damage;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use coffer_store::{ByteStream, PutOptions, digest, from_bytes};
 
 /// The size that S3 bills at least for an object in the storage classes for infrequent access.
@@ -82,7 +83,8 @@ impl Repository {
     /// Fails if the file system was unmounted during a write.
     async fn check_landed(&self, path: &str) -> Result<()> {
         self.check_there().await?;
-        // It may be mounted again. A commit lists a snapshot's objects, but nothing looks for the archive's or the log's.
+        // The file system may have been unmounted for the write and mounted again since. A commit would notice the missing
+        // object of a snapshot, but no later step checks the archive or the log, so their objects are checked here.
         let is_final = [self.layout.archive(), self.layout.log()].iter().any(|folder| path.starts_with(folder));
         if is_final && !self.exists(path).await? {
             return Err(Error::unavailable("the object is gone after it was written; was the storage unmounted?"));
@@ -130,8 +132,5 @@ impl Repository {
 /// Maps the storage's `NotFound` and `Corrupt` write errors (a missing bucket, upload part or just-written object) to
 /// `Unavailable`. Callers would otherwise blame their own files and look for intact copies.
 fn as_storage_error(error: Error) -> Error {
-    match error.kind() {
-        ErrorKind::NotFound | ErrorKind::Corrupt => Error::unavailable(error.message()),
-        _ => error,
-    }
+    if is_damage(&error) { Error::unavailable(error.message()) } else { error }
 }

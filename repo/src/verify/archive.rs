@@ -13,9 +13,19 @@ use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// What is damaged in the archive after a verification.
+#[derive(Default)]
+pub(super) struct DamagedArchive {
+    /// All that are known to be damaged, oldest first. Those without a readable record come last.
+    pub(super) segments: Vec<PackPrefix>,
+    /// The databases in whose segments this verification has found damage.
+    pub(super) databases: BTreeSet<Source>,
+    /// Whether the repository refused to store a result.
+    pub(super) was_refused: bool,
+}
+
 impl Repository {
-    /// Rechecks the doubtful segments and the `suspects`, and adds what is damaged to `report`. Returns whether the
-    /// repository refused to store a result, and the databases whose archives are damaged.
+    /// Rechecks the doubtful segments and the `suspects`, and adds what is damaged to `report`.
     pub(super) async fn conclude_archive(
         &self,
         inventory: &Inventory,
@@ -23,11 +33,10 @@ impl Repository {
         examiner: &dyn Examiner,
         may_write: bool,
         report: &mut Report,
-    ) -> Result<(bool, BTreeSet<Source>)> {
-        let (doubtful, mut damaged) = (&inventory.archive.doubtful, BTreeSet::new());
+    ) -> Result<DamagedArchive> {
+        let (doubtful, mut damaged) = (&inventory.archive.doubtful, DamagedArchive::default());
         self.known_segments(|known| doubtful.iter().for_each(|id| known.forget_head(*id)));
-        let (segments, mut findings, mut was_refused) =
-            (self.list_segments(inventory.trust()).await?, Vec::new(), false);
+        let (segments, mut findings) = (self.list_segments(inventory.trust()).await?, Vec::new());
         let examined = BTreeSet::from_iter(suspects.iter().map(PackId::prefix).chain(doubtful.iter().copied()));
         let mut recorded = self.recorded_damage(inventory, &segments, examined).await?;
         for segment in &segments.readable {
@@ -35,7 +44,7 @@ impl Repository {
             let Some(known) = recorded.remove(&id) else { continue };
             let mut packs: BTreeSet<PackId> = suspects.iter().filter(|pack| pack.prefix() == id).copied().collect();
             if packs.is_empty() && !doubtful.contains(&id) {
-                report.damaged_snapshots += u64::from(known.is_some());
+                damaged.segments.extend(known.map(|_| id));
                 continue;
             }
             packs.extend(known.iter().flat_map(|known| &known.packs));
@@ -46,20 +55,22 @@ impl Repository {
             if self.was_pruned(id, segment.marked_end).await? && !self.open_segments.contains_key(&id) {
                 continue;
             }
-            report.damaged_snapshots += u64::from(damage.is_some());
-            damaged.extend(damage.as_ref().map(|_| (segment.head.cluster_id.clone(), segment.head.database_id)));
+            damaged.segments.extend(damage.as_ref().map(|_| id));
+            damaged
+                .databases
+                .extend(damage.as_ref().map(|_| (segment.head.cluster_id.clone(), segment.head.database_id)));
             findings.extend(found);
             if may_write
                 && damage != known
                 && let Err(error) = unless_transient(self.set_segment_damage(id, damage.as_ref()).await)?
             {
                 report.warnings.push(format!("{NOT_STORED}, so SHOW ARCHIVE does not know it: {error}"));
-                was_refused = true;
+                damaged.was_refused = true;
             }
         }
         for id in &segments.unreadable {
             if !self.was_pruned(*id, None).await? {
-                report.damaged_snapshots += 1;
+                damaged.segments.push(*id);
                 let problem = format!(
                     "no record of this part of the archive is readable; put it back, or delete the folder and any marker named {id}*"
                 );
@@ -74,10 +85,11 @@ impl Repository {
             self.advance_ends(self.loose_ends(&segments)).await?;
         }
         report.warnings.extend(self.warning_of_holes(&segments).await?);
+        report.damaged_snapshots += damaged.segments.len() as u64;
         report.damaged_objects += findings.len() as u64;
         report.findings.extend(findings);
         report.findings.truncate(MAX_FINDINGS);
-        Ok((was_refused, damaged))
+        Ok(damaged)
     }
 
     /// The content of the `damage` object, for the `wanted` segments and for all that may have one.

@@ -88,6 +88,16 @@ impl Repository {
         Ok(suspects.into_iter().flatten().collect())
     }
 
+    /// Those of the packs that lack a footer behind their blobs. Each comes with its size and the end of its last blob.
+    pub(crate) async fn without_footer(&self, packs: Vec<(PackId, u64, u64)>) -> Result<Vec<PackId>> {
+        let contents = |(id, bytes, end)| PackContents {
+            id,
+            bytes,
+            blobs: vec![BlobEntry { checksum: Checksum::of(&[]), offset: end, length: 0 }],
+        };
+        self.check_packs(packs.into_iter().map(contents).collect(), Depth::Quick, &|_| ()).await
+    }
+
     /// Reads a pack in full and finds which of its referenced blobs are lost. `None` if it is intact.
     pub async fn diagnose(&self, pack: &PackContents) -> Result<Option<PackDamage>> {
         Ok(self.diagnosis(pack).await?.map(|found| found.damage))

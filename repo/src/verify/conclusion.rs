@@ -11,10 +11,11 @@ use super::wrong_rows;
 use crate::format::health::PackDamage;
 use crate::format::layout::{PackId, SnapshotId};
 use crate::format::pack::HEADER_BYTES;
-use crate::read::health::{Health, LEFT_UNLOCKED, NOT_LOCKED_YET, UNLOCKED, Wanted};
+use crate::read::health::{Health, MAX_RECORDED_SEGMENTS, Wanted};
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
+use crate::verdict::{Check, Damage, DamageKind};
 use coffer_stdx::{Error, Result};
 use futures::{FutureExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,7 +80,7 @@ impl Repository {
     ) -> Result<Conclusion> {
         suspects.extend(&inventory.suspects);
         // Unrecorded damage outside the scope is rechecked for the health record, but not reported.
-        let all = suspects.iter().chain(self.suspect_packs.iter().filter(|_| stamp.is_some())).copied();
+        let all = suspects.iter().chain(self.suspect_packs.iter()).copied();
         let (archived, all): (BTreeSet<PackId>, _) = all.partition(PackId::is_archived);
         let examined = self.examine_suspects(&all, examiner).await?;
         let mut health = self.health().await?;
@@ -139,8 +140,14 @@ impl Repository {
         }
         health.snapshots.retain(|_, known| known.damage().is_some());
         let archive = self.conclude_archive(inventory, &archived, examiner, stamp.is_some(), &mut report);
-        let (is_unstored, damaged) = Box::pin(archive).await?;
-        let (was_refused, databases) = (was_refused || is_unstored, databases(inventory, &health, &damaged));
+        let archive = Box::pin(archive).await?;
+        was_refused |= archive.was_refused;
+        let newest = Vec::from_iter(archive.segments.iter().rev().take(MAX_RECORDED_SEGMENTS).copied());
+        if stamp.is_some() && !was_refused && health.segments != newest.iter().copied().collect() {
+            // Each segment has its own record of the damage, so a refusal here loses no result.
+            unless_transient(self.record_segments(&newest, &health.segments).await)?.ok();
+        }
+        let databases = databases(inventory, &health, &archive.databases);
         if !archived.is_empty() || !inventory.archive.doubtful.is_empty() {
             // The examiner may have rewritten packs of the archive.
             health = self.stored_health(Wanted::Only(&BTreeSet::new())).await?;
@@ -285,9 +292,9 @@ fn settle_unreadable(health: &mut Health, inventory: &Inventory, stamp: Option<S
 /// A running copy may be about to lock its snapshots, so they get a warning and do not count as damaged.
 fn take_unlocked(health: &mut Health) -> Option<String> {
     let mut warning = None;
-    for (id, problem) in health.derived.iter().filter(|(_, problem)| **problem == NOT_LOCKED_YET) {
+    for (id, kind) in health.derived.iter().filter(|(_, kind)| **kind == DamageKind::NotLockedYet) {
         health.snapshots.entry(id.clone()).or_default().metadata_damage = None;
-        warning = Some(format!("Snapshot {id}: {problem}"));
+        warning = Some(format!("Snapshot {id}: {}", Damage::of_kind(*kind)));
     }
     warning
 }
@@ -324,10 +331,8 @@ fn update(
     for (id, committed_ms) in &inventory.snapshots {
         let known = health.snapshots.entry(id.clone()).or_default();
         if inventory.metadata_damage.contains_key(id) || !inventory.only_listed.contains(id) {
-            let wrong_rows = known.wrong_rows();
-            let unlocked =
-                known.metadata_damage.take().filter(|text| wants_locks && (text == UNLOCKED || text == LEFT_UNLOCKED));
-            known.metadata_damage = wrong_rows.or(inventory.metadata_damage.get(id).cloned()).or(unlocked);
+            let found = inventory.metadata_damage.get(id).map(|text| Damage::of_stored(text));
+            known.update(Check::Verification { wants_locks }, found);
             known.checked_ms = stamp.map_or(known.checked_ms, |stamp| stamp.checked_ms);
         }
         let Some(stamp) = stamp else { continue };
@@ -336,24 +341,28 @@ fn update(
             health.covered_ms.remove(id);
             continue;
         }
+        let was_verified = known.verified_ms > 0;
         if let Some(rest_since_ms) = inventory.completed.get(id) {
             known.verified_ms = known.verified_ms.max(rest_since_ms.unwrap_or(u64::MAX).min(stamp.checked_ms));
         }
-        let covered_ms = if inventory.is_part_of_pass {
-            *health.covered_ms.entry(id.clone()).or_insert(stamp.checked_ms)
-        } else {
-            0
-        };
-        // A verified snapshot that is newer than the pass has only blobs that the pass has read, or that were read after it began.
-        if let Some(pass) =
-            stamp.verified.filter(|pass| pass.covers(*committed_ms, covered_ms) || known.verified_ms > 0)
-        {
+        // An adopted snapshot may have been verified long ago, and joins the pass only now.
+        if inventory.is_part_of_pass && (!was_verified || inventory.newcomers.contains(id)) {
+            health.covered_ms.entry(id.clone()).or_insert(stamp.checked_ms);
+        }
+        let joined_ms = health.covered_ms.get(id).copied().unwrap_or(0);
+        // If this job has just verified a snapshot that is newer than the pass, or an earlier job of the pass did, it has only
+        // blobs that the pass has read, or that were read after the pass began.
+        let is_current = known.verified_ms > 0 && (!was_verified || known.verified_ms >= joined_ms);
+        let covered_ms = if inventory.is_part_of_pass { joined_ms } else { 0 };
+        if let Some(pass) = stamp.verified.filter(|pass| pass.covers(*committed_ms, covered_ms) || is_current) {
             known.verified_ms = known.verified_ms.max(pass.since_ms);
             known.checked_ms = known.checked_ms.max(pass.since_ms);
         }
         if known.verified_ms > 0 {
-            health.covered_ms.remove(id);
             health.drilled.remove(id);
+            if is_current || known.verified_ms >= joined_ms {
+                health.covered_ms.remove(id);
+            }
         }
     }
     // Forget dropped snapshots. A verified label may have been dropped and reused, so compare its full ids.

@@ -2,22 +2,22 @@
 
 use super::baseline::Baseline;
 use super::check::PackContents;
-use super::metadata::{Part, Reading, SnapshotHead, Source};
+use super::metadata::{Inherited, Part, Reading, SnapshotHead, Source};
 use super::references::{DatabaseUse, Referenced, References, SelectedPack};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Verified};
 use super::rotation;
 use super::segments::ArchiveFindings;
 use super::unread::{Tracker, Unread};
-use crate::archive::segment::Segments;
-use crate::format::checksum::Checksum;
 use crate::format::layout::{PackId, SnapshotId};
-use crate::format::pack::{BlobEntry, FOOTER_BYTES};
+use crate::format::pack::FOOTER_BYTES;
 use crate::format::stray::Stray;
+use crate::format::summary::SnapshotSummary;
 use crate::read::health::Health;
 use crate::repository::Repository;
 use crate::repository::objects::Packs;
 use crate::repository::shelf;
+use crate::verdict;
 use crate::write::references::Listing;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
@@ -57,8 +57,8 @@ pub struct Inventory {
     pub(super) only_listed: BTreeSet<SnapshotId>,
     /// `Some` for a job of a continuous verification.
     pub(super) baseline: Option<Baseline>,
-    /// The packs with manifest layers, each of which has a mirror.
-    pub(super) mirrored: BTreeSet<PackId>,
+    /// The snapshots that the baseline lacks, so that the earlier jobs of this pass may not have covered them.
+    pub(super) newcomers: BTreeSet<SnapshotId>,
     /// The snapshots that are verified once `packs` have been read, each with [`Unread::rest_since_ms`].
     pub(super) completed: BTreeMap<SnapshotId, Option<u64>>,
     pub(super) databases: BTreeMap<Source, DatabaseUse>,
@@ -66,12 +66,10 @@ pub struct Inventory {
 
 /// Why an inventory is taken.
 #[derive(Clone, Copy)]
-pub(super) enum Purpose<'a> {
+enum Purpose<'a> {
     Statement,
     /// One job of a continuous verification, with the pass that it ends.
-    Turn(Option<Verified>),
-    /// The check of one snapshot before an expiry.
-    Expiry(Surroundings<'a>),
+    Turn(Option<Verified>, Inherited<'a>),
 }
 
 impl Inventory {
@@ -106,13 +104,6 @@ impl Inventory {
     }
 }
 
-/// What an inventory needs to know about the rest of the repository, if the caller has read it already.
-#[derive(Clone, Copy)]
-pub(super) struct Surroundings<'a> {
-    pub(super) segments: &'a Segments,
-    pub(super) health: &'a Health,
-}
-
 impl Repository {
     /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
     pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
@@ -129,7 +120,19 @@ impl Repository {
         from: u64,
         completes: Option<Verified>,
     ) -> Result<Inventory> {
-        self.whole_inventory(request, from, Purpose::Turn(completes)).await
+        self.inventory_of_schedule(request, from, completes, &|_| false).await
+    }
+
+    /// Like [`Repository::inventory_of_turn`]. It also covers the snapshots with the scope's label prefix that the schedule has
+    /// `inherited` from one with another id, and the archive after them.
+    pub async fn inventory_of_schedule(
+        &self,
+        request: &Request,
+        from: u64,
+        completes: Option<Verified>,
+        inherited: &(dyn Fn(&SnapshotSummary) -> bool + Sync),
+    ) -> Result<Inventory> {
+        self.whole_inventory(request, from, Purpose::Turn(completes, inherited)).await
     }
 
     async fn whole_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
@@ -173,15 +176,15 @@ impl Repository {
     }
 
     /// Like [`Repository::inventory`], without the repository's own objects.
-    pub(super) async fn take_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
-        let known = if let Purpose::Expiry(known) = purpose { Some(known) } else { None };
-        let is_turn = matches!(purpose, Purpose::Turn(_));
-        let (mut heads, strays) =
-            self.heads(&request.scope, if is_turn { shelf::Source::Known } else { shelf::Source::Storage }).await?;
-        let health = if let Some(known) = known { known.health } else { &self.health().await? };
+    async fn take_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
+        let (mut heads, strays) = match purpose {
+            Purpose::Statement => self.heads(&request.scope, shelf::Source::Storage).await?,
+            Purpose::Turn(_, inherited) => self.heads_with(&request.scope, inherited, shelf::Source::Known).await?,
+        };
+        let health = &self.health().await?;
         SnapshotHead::sort(&mut heads);
         let (mut baseline, mut listing, mut tracker) = (None, Listing::default(), None);
-        if let Purpose::Turn(completes) = purpose {
+        if let Purpose::Turn(completes, _) = purpose {
             let baseline = baseline.insert(self.read_baseline(&request.scope).await?);
             listing = Box::pin(self.choose_readings(&mut heads, request.selection, baseline, health)).await?;
             tracker = (request.depth == Depth::Full).then(|| Tracker::new(health, completes, &mut heads));
@@ -192,9 +195,10 @@ impl Repository {
         references.stored =
             self.extend_listing(listing, &references.packs.keys().map(PackId::prefix).collect()).await?.packs;
         let mut inventory = Inventory { baseline, ..self.describe(&heads, strays, &request.scope).await? };
+        let is_new = |head: &&SnapshotHead| inventory.baseline.as_ref().is_some_and(|known| !known.has(head.folder));
+        inventory.newcomers = heads.iter().filter(is_new).map(|head| head.id.clone()).collect();
         heads.iter_mut().for_each(SnapshotHead::release_names);
-        let segments =
-            if let Some(known) = known { known.segments } else { &self.list_segments(inventory.trust()).await? };
+        let segments = &self.list_segments(inventory.trust()).await?;
         inventory.archive = Box::pin(self.check_archive(
             segments,
             &heads,
@@ -211,7 +215,7 @@ impl Repository {
         inventory.suspects =
             suspects.map(|(pack, _)| *pack).chain(std::mem::take(&mut inventory.archive.suspects)).collect();
         Box::pin(self.renew_baseline(&heads, &references, &mut inventory)).await?;
-        inventory.is_part_of_pass = is_turn && request.selection.bounds() != (0, u64::MAX);
+        inventory.is_part_of_pass = inventory.baseline.is_some() && request.selection.bounds() != (0, u64::MAX);
         let newest = tracker.map(|tracker| tracker.finish(&heads)).unwrap_or_default();
         Ok(select(inventory, request, from, references, newest))
     }
@@ -231,11 +235,10 @@ impl Repository {
             let fingerprint = rotation::fingerprint(id, stat);
             all.push((*id, fingerprint));
             if !baseline.has(fingerprint) && !references.selection.has_pack(id) {
-                let end = BlobEntry { checksum: Checksum::of(&[]), offset: found.end, length: 0 };
-                unknown.push(PackContents { id: *id, bytes: stat.bytes, blobs: vec![end] });
+                unknown.push((*id, stat.bytes, found.end));
             }
         }
-        suspects.extend(self.check_packs(unknown, Depth::Quick, &|_| ()).await?);
+        suspects.extend(self.without_footer(unknown).await?);
         baseline
             .next
             .extend(heads.iter().filter(|head| head.is_listed_whole && head.damage.is_empty()).map(|head| head.folder));
@@ -268,12 +271,9 @@ impl Repository {
                 .extend(tracker.as_ref().filter(|tracker| tracker.seems_unchanged(index)).map(|_| part.pack_uses()));
             heads[index].damage.extend(part.lost.map(|problem| (path, problem)));
             part.files.iter().for_each(|file| references.add(file));
-            let packs = |has_data| {
-                part.files.iter().filter(move |file| file.partition.is_some() == has_data).map(|file| file.pack)
-            };
-            references.mirrored.extend(packs(false));
+            let with_data = || part.files.iter().filter(|file| file.partition.is_some()).map(|file| file.pack);
             let database = heads[index].source.as_ref().and_then(|source| references.databases.get_mut(source));
-            database.into_iter().for_each(|database| database.packs.extend(packs(true)));
+            database.into_iter().for_each(|database| database.packs.extend(with_data()));
             tracker.iter_mut().for_each(|tracker| tracker.add(index, &heads[index], &part.files));
         }
         Ok(())
@@ -290,7 +290,7 @@ impl Repository {
         for head in heads {
             if !head.damage.is_empty() {
                 let findings = self.findings_of(head).await?;
-                if self.was_dropped(head).await? {
+                if self.verdict(&head.id, verdict::Depth::Folder).await?.is_removed() {
                     continue;
                 }
                 inventory.metadata_damage.extend(findings.first().map(|finding| (head.id.clone(), finding.summary())));
@@ -334,7 +334,7 @@ fn select(
     references: References,
     newest: Vec<(&SnapshotHead, Unread)>,
 ) -> Inventory {
-    let References { window, packs: referenced, stored, mirrored, mut databases, .. } = references;
+    let References { window, packs: referenced, stored, mut databases, .. } = references;
     let ((first, last), size) =
         (request.selection.bounds(), |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes));
     inventory.referenced_packs = referenced.len() as u64 + inventory.archive.other_packs;
@@ -366,5 +366,5 @@ fn select(
     for database in databases.values_mut() {
         database.selected_bytes = std::mem::take(&mut database.packs).iter().filter(is_selected).map(size).sum();
     }
-    Inventory { mirrored, databases, ..inventory }
+    Inventory { databases, ..inventory }
 }

@@ -10,13 +10,13 @@ use crate::format::manifest_reader::ManifestReader;
 use crate::format::pack::BlobEntry;
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
-use crate::protect::lease::Remover;
 use crate::read::census::LabelFolder;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently_small};
 use crate::repository::parts::is_catalog;
 use crate::repository::shelf;
 use crate::repository::summary_cache::Described;
+use crate::verdict::{Folder, Verdict};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
@@ -32,6 +32,9 @@ const SMALL_BYTES: u64 = 32 << 20;
 
 /// A cluster's id and a database's id.
 pub(super) type Source = (String, u64);
+
+/// Whether a snapshot is a schedule's although it has the id of another schedule.
+pub(super) type Inherited<'a> = &'a (dyn Fn(&SnapshotSummary) -> bool + Sync);
 
 /// How much of a snapshot's metadata a verification reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -155,18 +158,35 @@ pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
 impl Repository {
     /// The snapshots and [`Stray`] entries in `scope`, without snapshots that are still being written or were dropped.
     pub(super) async fn heads(&self, scope: &Scope, trust: shelf::Source) -> Result<(Vec<SnapshotHead>, Vec<Stray>)> {
+        self.heads_with(scope, &|_| false, trust).await
+    }
+
+    /// Like [`Repository::heads`]. The scope of a schedule also has the snapshots that it has `inherited`.
+    pub(super) async fn heads_with(
+        &self,
+        scope: &Scope,
+        inherited: Inherited<'_>,
+        trust: shelf::Source,
+    ) -> Result<(Vec<SnapshotHead>, Vec<Stray>)> {
         let census = match scope {
             Scope::Repository => self.full_census().await?,
             Scope::Label { label, .. } => check_label(label).map(|()| self.census_of(label))?.await?,
             Scope::Schedule { label_prefix, .. } => self.census(&self.top_level().await?, label_prefix).await?,
         };
-        let heads = concurrently_small(census.folders, |folder| self.heads_of(folder, scope, trust).boxed()).await?;
+        let heads =
+            concurrently_small(census.folders, |folder| self.heads_of(folder, scope, inherited, trust).boxed()).await?;
         let mut all = Vec::with_capacity(heads.len());
         all.extend(heads.into_iter().flatten());
         Ok((all, census.strays))
     }
 
-    async fn heads_of(&self, folder: LabelFolder, scope: &Scope, trust: shelf::Source) -> Result<Vec<SnapshotHead>> {
+    async fn heads_of(
+        &self,
+        folder: LabelFolder,
+        scope: &Scope,
+        inherited: Inherited<'_>,
+        trust: shelf::Source,
+    ) -> Result<Vec<SnapshotHead>> {
         let (label, listing, mut heads) = (folder.label, folder.objects, Vec::with_capacity(1));
         for (object, stat) in &listing {
             if matches!(scope, Scope::Label { timestamp: Some(wanted), .. } if *wanted != object.timestamp) {
@@ -192,6 +212,7 @@ impl Repository {
                 others: guards.map(|(guard, _)| guard.clone()).collect(),
                 damage: Vec::new(),
             };
+            let names = Folder::of(&head.id, listing.iter().map(|(other, _)| other));
             match object.kind {
                 ObjectKind::Info => {
                     let path = self.layout.path_of(&head.id, object);
@@ -203,15 +224,15 @@ impl Repository {
                         self.read_listed_info(&head.id, object, stat).await
                     };
                     match damage_of(read)? {
-                        Ok(described) if !includes(scope, &described.summary) => continue,
+                        Ok(described) if !includes(scope, inherited, &described.summary) => continue,
                         Ok(described) => head.describe(&described, &listing)?,
                         Err(problem) => head.damage.push((path, problem)),
                     }
                     head.info = Some(object.clone());
                 }
-                ObjectKind::Meta if lacks_info(&listing, &head.id) && self.info_was_lost(&head.id).await? => {
-                    let path = self.layout.snapshot_object(&label, &format!("__info_{}.*", object.timestamp));
-                    head.damage.push((path, MISSING.to_owned()));
+                ObjectKind::Meta if names.may_have_lost_info() => {
+                    let Verdict::Damaged(lost) = self.verdict_by_names(&head.id, names).await? else { continue };
+                    head.damage.push((lost.object.unwrap_or_default(), MISSING.to_owned()));
                 }
                 ObjectKind::Meta | ObjectKind::Manifest(_) | ObjectKind::Drop => continue,
             }
@@ -229,13 +250,6 @@ impl Repository {
         }
         let (path, begun_ms) = (self.layout.path_of(id, object), now_ms());
         Ok(self.remember_info(id, &path, *stat, self.read_stored_info(id, object).await?, begun_ms))
-    }
-
-    /// Whether a missing `__info_` object was lost, as opposed to not written yet. A job writes `__meta_` just before
-    /// it commits, and leaves its lease behind if it fails in between.
-    pub(crate) async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
-        let leases = self.leases(&Remover::default(), &mut Some(0)).await?;
-        Ok(!leases.iter().any(|found| found.writes(id)) && lacks_info(&self.listing(id.label()).await?, id))
     }
 
     /// Checks the objects in each snapshot's `others` against the hashes in their names, and records any damage.
@@ -258,17 +272,6 @@ impl Repository {
             heads[index].damage.push((path, problem));
         }
         Ok(())
-    }
-
-    pub(crate) async fn check_hash(&self, path: &str, checksum: Checksum) -> Result<()> {
-        let (mut body, mut hasher) = (self.store.get(path, None).await?, blake3::Hasher::new());
-        while let Some(chunk) = body.try_next().await? {
-            hasher.update(&chunk);
-        }
-        if Checksum::finish(&hasher) == checksum {
-            return Ok(());
-        }
-        Err(Error::corrupt("the content does not match the BLAKE3 in its name"))
     }
 
     /// Reads the manifest parts of `heads`, in order, as far as their [`Reading`] includes them.
@@ -318,12 +321,6 @@ impl Repository {
         Ok(damage_of(self.read_info_object(&head.id, object).await)?.ok())
     }
 
-    /// Whether the snapshot was dropped since it was listed. A drop deletes the `__info_` object first.
-    pub(super) async fn was_dropped(&self, head: &SnapshotHead) -> Result<bool> {
-        let Some(info) = &head.info else { return Ok(false) };
-        Ok(!self.objects_of(&head.id).await?.contains(info))
-    }
-
     /// Converts the damage recorded for a snapshot into findings.
     pub(super) async fn findings_of(&self, head: &SnapshotHead) -> Result<Vec<Finding>> {
         let (mut all, mut unlisted) = (BTreeSet::new(), BTreeSet::new());
@@ -367,15 +364,9 @@ async fn read_records(reader: &mut ManifestReader) -> Result<Part> {
     Ok(part)
 }
 
-fn includes(scope: &Scope, summary: &SnapshotSummary) -> bool {
+fn includes(scope: &Scope, inherited: Inherited<'_>, summary: &SnapshotSummary) -> bool {
     match scope {
         Scope::Repository | Scope::Label { .. } => true,
-        Scope::Schedule { id, .. } => summary.schedule.as_ref().is_some_and(|tag| tag.id == *id),
+        Scope::Schedule { id, .. } => summary.schedule.as_ref().is_some_and(|tag| tag.id == *id) || inherited(summary),
     }
-}
-
-/// Whether the snapshot has a `__meta_` object, but neither an `__info_` object nor a `__drop_` marker.
-fn lacks_info(listing: &[(SnapshotObject, Stat)], id: &SnapshotId) -> bool {
-    let has = |kind| listing.iter().any(|(object, _)| object.timestamp == id.timestamp() && object.kind == kind);
-    has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)
 }

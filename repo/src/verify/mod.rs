@@ -32,7 +32,8 @@ mod unread;
 mod used_packs;
 mod wrong_rows;
 
-pub use crate::format::health::{Mark, PackDamage, WrongRows};
+pub use crate::format::health::PackDamage;
+pub use crate::verdict::stored::{Mark, WrongRows};
 pub use check::{Examiner, PackContents};
 pub use conclusion::{Conclusion, DatabaseRead, Stamp};
 pub use inventory::Inventory;

@@ -1,30 +1,26 @@
 //! Checks single snapshots before retention deletes older ones. What concerns the whole repository is read only once.
 
 use super::check::PackContents;
-use super::inventory::{Purpose, Surroundings};
 use super::report::{Finding, MAX_FINDINGS};
-use super::request::{Depth, Request, Scope, Selection};
-use crate::archive::segment::Segments;
-use crate::format::layout::{PackId, PackPrefix, SnapshotId, checksum_in};
-use crate::format::pack::{BlobEntry, FOOTER_BYTES};
+use super::request::Scope;
+use crate::examine::Prior;
+use crate::format::layout::{PackId, SnapshotId};
 use crate::points::Archives;
 use crate::read::health::Health;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, unless_transient};
 use crate::repository::shelf::Source;
+use crate::verdict::{Damage, DamageKind, Depth, Verdict};
 use crate::view::Infos;
 use coffer_stdx::{Error, Result};
+use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// This many checks list their own packs, and the rest share a listing of all.
 const OWN_LISTINGS: usize = 2;
-/// Manifest parts of one snapshot that are in memory at once.
-const PARTS_AT_ONCE: usize = 4;
 
-/// Quick verifications of several snapshots of one repository. They write nothing.
+/// Examinations of several snapshots of one repository. They write nothing.
 #[non_exhaustive]
 pub struct QuickChecks {
     repository: Repository,
@@ -56,9 +52,14 @@ impl Repository {
     pub fn quick_checks(&self) -> BoxFuture<'_, Result<QuickChecks>> {
         Box::pin(async move {
             let mut health = self.health().await?;
-            health.snapshots.clear();
+            health.snapshots.retain(|_, known| known.damage().is_some());
             let own = self.damaged_keys().await?.into_iter().chain(self.missing_repo_info().await?);
-            let common_damage = own.chain(self.corrupt_health_records(&health)).next();
+            let unreadable = health.unreadable.as_ref().map(|error| Finding {
+                object: self.layout.health_records(),
+                problem: format!("the verification results cannot be read, so known damage is hidden: {error}"),
+                ..Finding::default()
+            });
+            let common_damage = own.chain(self.corrupt_health_records(&health)).chain(unreadable).next();
             Ok(QuickChecks {
                 repository: self.clone(),
                 health,
@@ -71,128 +72,117 @@ impl Repository {
 }
 
 impl QuickChecks {
-    /// Like [`QuickChecks::first_damage`], for a snapshot that `infos` lists. An intact one takes fewer requests.
+    /// [`Repository::verdict`] for a snapshot that `infos` lists, with fewer requests. New damage is added to
+    /// [`QuickChecks::unrecorded`].
+    pub fn examine<'a>(&'a self, id: &'a SnapshotId, depth: Depth, infos: &'a Infos) -> BoxFuture<'a, Result<Verdict>> {
+        Box::pin(self.examine_with(id, depth, infos.prior(id)))
+    }
+
+    /// Why nothing may expire in favour of this snapshot, which `infos` lists: the repository's own objects are damaged, the
+    /// snapshot is not [reliable](Verdict::is_reliable) at [`Depth::Footers`], or its own segment is damaged.
     pub fn check<'a>(
         &'a self,
         id: &'a SnapshotId,
         infos: &'a Infos,
         archives: &'a Archives,
     ) -> BoxFuture<'a, Result<Option<Finding>>> {
-        Box::pin(async move {
-            if self.common_damage.is_none()
-                && unless_transient(self.is_intact(id, infos, archives).await)?.unwrap_or(false)
-            {
-                return Ok(None);
-            }
-            self.first_damage(id.label(), archives).await
-        })
+        Box::pin(self.check_with(id, infos.prior(id), archives))
     }
 
-    /// Whether the info, the meta and the manifests of a snapshot that `infos` lists can be read from the storage, and its
-    /// packs are long enough. May also be false because the shared listing of packs is outdated.
+    /// Whether a snapshot that `infos` lists is whole at [`Depth::Objects`].
     pub fn has_files<'a>(&'a self, id: &'a SnapshotId, infos: &'a Infos) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move {
-            let Ok(packs) = unless_transient(self.last_blobs(id, infos).await)? else { return Ok(false) };
-            let stored = self.stored(packs.keys().map(PackId::prefix).collect()).await?;
-            Ok(packs.iter().all(|(pack, blob)| {
-                let end = blob.offset.saturating_add(blob.length).saturating_add(FOOTER_BYTES);
-                stored.get(pack).is_some_and(|stat| stat.bytes > end)
-            }))
-        })
+        Box::pin(
+            async move { Ok(unless_transient(self.examine(id, Depth::Objects, infos).await)? == Ok(Verdict::Whole)) },
+        )
     }
 
-    /// Reads a snapshot's metadata, and returns the last blob that it needs of each pack.
-    async fn last_blobs(&self, id: &SnapshotId, infos: &Infos) -> Result<BTreeMap<PackId, BlobEntry>> {
-        let (repository, root, mut found) = (&self.repository, infos.root(id).await?, BTreeMap::new());
-        let meta = checksum_in(&root.meta, "the meta of a snapshot")?;
-        repository.check_hash(&repository.layout.path_of(id, &meta), meta.checksum).await?;
-        let read = |name: String| async move { repository.read_part(id, &name).await }.boxed();
-        let mut parts = stream::iter(root.parts.to_vec()).map(read).buffered(PARTS_AT_ONCE).boxed();
-        while let Some(part) = parts.try_next().await? {
-            part.lost.map_or(Ok(()), |problem| Err(Error::corrupt(problem)))?;
-            for file in part.files {
-                let last = found.entry(file.pack).or_insert(file.blob);
-                *last = std::cmp::max_by_key(*last, file.blob, |blob| (blob.offset, blob.length));
-            }
-        }
-        Ok(found)
-    }
-
-    /// May also be false because the shared listing of packs is outdated.
-    async fn is_intact(&self, id: &SnapshotId, infos: &Infos, archives: &Archives) -> Result<bool> {
-        let packs = self.last_blobs(id, infos).await?;
-        let stored = self.stored(packs.keys().map(PackId::prefix).collect()).await?;
-        let is_sound = packs.keys().all(|pack| !self.health.packs.contains_key(pack));
-        let packs = packs.into_iter().map(|(pack, blob)| (pack, vec![blob])).collect();
-        let mut is_intact = is_sound && self.repository.have_footers(packs, &stored).await?;
-        for segment in archives.starting_at(id.label()) {
-            is_intact = is_intact && self.repository.is_segment_intact(&segment).await?;
-        }
-        Ok(is_intact)
-    }
-
-    async fn stored(&self, jobs: BTreeSet<PackPrefix>) -> Result<Arc<Packs>> {
-        let mut shared = self.packs.lock().await;
-        shared.0 += 1;
-        if shared.0 == OWN_LISTINGS + 1 && !self.repository.lists_by_folder {
-            shared.1 = Some(Arc::new(self.repository.all_packs().await?));
-        }
-        let all = shared.1.clone();
-        drop(shared);
-        if let Some(all) = all { Ok(all) } else { self.repository.packs_of(&jobs).await.map(Arc::new) }
-    }
-
-    /// Reads a snapshot's metadata, the footers of its packs and its own segment from the storage. Returns one object
-    /// that is missing or damaged, unless a mirror stands in for it.
+    /// [`QuickChecks::check`] for the snapshots with this label.
     pub fn first_damage<'a>(
         &'a self,
         label: &'a str,
         archives: &'a Archives,
     ) -> BoxFuture<'a, Result<Option<Finding>>> {
         Box::pin(async move {
-            let (repository, scope) = (&self.repository, Scope::Label { label: label.to_owned(), timestamp: None });
-            let request = Request { scope, depth: Depth::Quick, selection: Selection::All };
-            let own = Segments { readable: archives.starting_at(label), ..Segments::default() };
-            let (mut next, mut damage) = (Some(0), self.common_damage.clone());
-            while let Some(from) = next.filter(|_| damage.is_none()) {
-                let known = Surroundings { segments: &own, health: &self.health };
-                let inventory = repository.take_inventory(&request, from, Purpose::Expiry(known)).await?;
-                let packs = inventory.packs.into_iter().map(|pack| pack.contents).collect();
-                let failed = repository.check_packs(packs, Depth::Quick, &|_| ()).await?;
-                let finding = |object, is_in_snapshot: bool| Finding {
-                    object,
-                    problem: "it is missing or damaged".to_owned(),
-                    snapshots: is_in_snapshot.then(|| label.to_owned()).into_iter().collect(),
-                    ..Finding::default()
-                };
-                let (mut news, mut faults) = (inventory.findings.clone(), inventory.findings);
-                for pack in inventory.suspects.iter().chain(&failed) {
-                    let is_needed = !inventory.mirrored.contains(pack);
-                    let found = finding(repository.layout.pack(pack), is_needed && !pack.is_archived());
-                    news.extend((!self.health.packs.contains_key(pack)).then(|| found.clone()));
-                    faults.extend(is_needed.then_some(found));
+            let scope = Scope::Label { label: label.to_owned(), timestamp: None };
+            let (heads, _) = self.repository.heads(&scope, Source::Known).await?;
+            for head in &heads {
+                if let Some(found) = self.check_with(&head.id, Prior::default(), archives).await? {
+                    return Ok(Some(found));
                 }
-                for id in &inventory.archive.doubtful {
-                    let found = finding(repository.layout.segment(*id), false);
-                    news.extend(repository.segment_damage(*id).await?.is_none().then(|| found.clone()));
-                    faults.push(found);
-                }
-                // What a concurrent DROP SNAPSHOT has deleted is no damage.
-                if let Some(id) = inventory.snapshots.keys().next().filter(|_| !news.is_empty())
-                    && repository.has_info(id).await?
-                {
-                    let mut all = self.news.lock().unwrap_or_else(PoisonError::into_inner);
-                    all.append(&mut news);
-                    all.truncate(MAX_FINDINGS);
-                }
-                (next, damage) = (inventory.next, faults.into_iter().next());
             }
-            Ok(damage)
+            if heads.is_empty() { Err(absent(label)) } else { Ok(None) }
         })
+    }
+
+    async fn check_with(&self, id: &SnapshotId, prior: Prior<'_>, archives: &Archives) -> Result<Option<Finding>> {
+        if self.common_damage.is_some() {
+            return Ok(self.common_damage.clone());
+        }
+        match self.examine_with(id, Depth::Footers, prior).await? {
+            verdict if verdict.is_reliable() => {}
+            verdict if verdict.is_removed() => return Err(absent(id.label())),
+            Verdict::Damaged(damage) => return Ok(Some(finding(id, damage))),
+            _ => {
+                let problem = "a drop of it has begun; if that was interrupted, run DROP SNAPSHOT again".to_owned();
+                return Ok(Some(Finding { object: id.label().to_owned(), problem, ..Finding::default() }));
+            }
+        }
+        for segment in archives.starting_at(id.label()) {
+            let fault =
+                |object| Finding { object, problem: "it is missing or damaged".to_owned(), ..Finding::default() };
+            let faults = Vec::from_iter(self.repository.faults_in_segment(&segment).await?.into_iter().map(fault));
+            let Some(first) = faults.first().cloned() else { continue };
+            // A concurrent prune deletes the segment of a dropped snapshot.
+            if self.repository.segment_damage(segment.head.id).await?.is_none()
+                && !self.repository.verdict(id, Depth::Folder).await?.is_removed()
+            {
+                self.add_news(faults);
+            }
+            return Ok(Some(first));
+        }
+        Ok(None)
+    }
+
+    async fn examine_with(&self, id: &SnapshotId, depth: Depth, prior: Prior<'_>) -> Result<Verdict> {
+        let packs = self.shared_listing().await?;
+        let prior = Prior { packs: packs.as_deref(), health: Some(&self.health), ..prior };
+        let (verdict, mut found) = self.repository.examine_with(id, depth, prior).await?;
+        let pack_of = |damage: &Damage| self.repository.layout.parse_pack(damage.object.as_ref()?);
+        found.retain(|damage| {
+            matches!(damage.kind, DamageKind::Missing | DamageKind::Corrupt)
+                && pack_of(damage).is_none_or(|pack| !self.health.packs.contains_key(&pack))
+        });
+        self.add_news(found.into_iter().map(|damage| finding(id, damage)));
+        Ok(verdict)
+    }
+
+    async fn shared_listing(&self) -> Result<Option<Arc<Packs>>> {
+        let mut shared = self.packs.lock().await;
+        shared.0 += 1;
+        if shared.0 == OWN_LISTINGS + 1 && !self.repository.lists_by_folder {
+            shared.1 = Some(Arc::new(self.repository.all_packs().await?));
+        }
+        Ok(shared.1.clone())
+    }
+
+    fn add_news(&self, found: impl IntoIterator<Item = Finding>) {
+        let mut all = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        all.extend(found);
+        all.truncate(MAX_FINDINGS);
     }
 
     /// The damage that the checks have found so far, and that the repository does not record.
     pub fn unrecorded(&self) -> Vec<Finding> {
         self.news.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
+}
+
+fn finding(id: &SnapshotId, damage: Damage) -> Finding {
+    let snapshots = (!damage.has_mirror).then(|| id.label().to_owned()).into_iter().collect();
+    let object = damage.object.unwrap_or_else(|| id.label().to_owned());
+    Finding { object, problem: damage.problem, snapshots, ..Finding::default() }
+}
+
+fn absent(label: &str) -> Error {
+    Error::not_found(format!("snapshot '{label}' does not exist, or is not complete: see SHOW SNAPSHOT"))
 }

@@ -84,15 +84,14 @@ pub(super) struct References {
     pub(super) packs: BTreeMap<PackId, Referenced>,
     /// How those packs are listed.
     pub(super) stored: Packs,
-    pub(super) mirrored: BTreeSet<PackId>,
     pub(super) databases: BTreeMap<Source, DatabaseUse>,
 }
 
 impl References {
     /// The window starts at the position `from`.
     pub(super) fn new(selection: Selection, from: u64) -> References {
-        let ((first, last), (packs, stored, mirrored, databases)) = (selection.bounds(), Default::default());
-        References { selection, window: Window::new(first.max(from), last), packs, stored, mirrored, databases }
+        let ((first, last), (packs, stored, databases)) = (selection.bounds(), Default::default());
+        References { selection, window: Window::new(first.max(from), last), packs, stored, databases }
     }
 
     pub(super) fn add_pack(&mut self, pack: PackId) -> &mut Referenced {

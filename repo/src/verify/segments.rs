@@ -145,12 +145,19 @@ impl Repository {
         Ok(found)
     }
 
-    /// Whether all records of a segment are readable, no damage is recorded, and its packs end with a footer that fits.
-    pub(super) async fn is_segment_intact(&self, segment: &Segment) -> Result<bool> {
+    /// The paths of the packs of a segment that are missing or lack their footer, and that of the segment itself if a record
+    /// is unreadable or damage is recorded.
+    pub(super) async fn faults_in_segment(&self, segment: &Segment) -> Result<Vec<String>> {
         let listed = self.list_archive(&[segment]).await?.remove(&segment.head.id).unwrap_or_default();
-        let ReadSegment { contents, stored, is_doubtful } = self.read_segment(segment, listed).await?;
-        let packs = contents.packs.into_iter().map(|(id, (_, blobs))| (id, blobs)).collect();
-        Ok(!is_doubtful && self.have_footers(packs, &stored).await?)
+        let read = self.read_segment(segment, listed).await?;
+        let mut bad = BTreeSet::from_iter(read.suspects());
+        let sized = |(id, (_, blobs)): (&PackId, &(u64, Vec<BlobEntry>))| {
+            Some(PackContents { id: *id, bytes: read.stored.get(id)?.bytes, blobs: blobs.clone() })
+        };
+        let packs = read.contents.packs.iter().filter(|(id, _)| !bad.contains(id)).filter_map(sized).collect();
+        bad.extend(self.check_packs(packs, Depth::Quick, &|_| ()).await?);
+        let folder = read.is_doubtful.then(|| self.layout.segment(segment.head.id));
+        Ok(bad.iter().map(|pack| self.layout.pack(pack)).chain(folder).collect())
     }
 
     /// Reads all records of a closed segment, and lists their packs. Fails with the first object that is damaged, missing or
@@ -164,15 +171,6 @@ impl Repository {
             self.known_segments(|known| known.suspects.insert(one.head().id));
             Err(Error::corrupt(format!("{problem}; run VERIFY REPOSITORY")))
         })
-    }
-
-    /// Whether each pack is among the `stored` ones, and ends with a footer behind these blobs.
-    pub(super) async fn have_footers(&self, packs: BTreeMap<PackId, Vec<BlobEntry>>, stored: &Packs) -> Result<bool> {
-        let sized = |(id, blobs)| {
-            Some(PackContents { id, bytes: stored.get(&id).filter(|stat| stat.bytes > FOOTER_BYTES)?.bytes, blobs })
-        };
-        let Some(packs) = packs.into_iter().map(sized).collect() else { return Ok(false) };
-        Ok(self.check_packs(packs, Depth::Quick, &|_| ()).await?.is_empty())
     }
 
     async fn read_segment(&self, segment: &Segment, listed: SegmentListing) -> Result<ReadSegment> {

@@ -2,13 +2,13 @@
 
 use super::inventory::Inventory;
 use super::report::Finding;
-use crate::format::health::{Mark, WrongRows};
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::SnapshotId;
 use crate::read::health::{Health, Wanted};
 use crate::read::snapshots::SnapshotStatus;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present, unless_transient};
+use crate::verdict::stored::{Mark, WrongRows};
 use crate::view::list::Listed;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;

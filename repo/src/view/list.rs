@@ -1,5 +1,6 @@
 //! The one function that lists snapshots. Every public listing is a [`Query`] to it.
 
+use super::on_record::OnRecord;
 use super::scope::Scope;
 use crate::format::health::SnapshotHealth;
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label};
@@ -13,6 +14,7 @@ use crate::repository::Repository;
 use crate::repository::objects::{Stat, unless_transient};
 use crate::repository::shelf::Source;
 use crate::repository::summary_cache::Described;
+use crate::verdict::{Damage, DamageKind, Verdict, is_damage};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -32,6 +34,27 @@ pub struct Listed {
     pub held: bool,
     /// What verifications have found.
     pub health: SnapshotHealth,
+}
+
+impl Listed {
+    /// The verdict without a further request: by the info and the recorded damage. A listing shows no drop markers, so a
+    /// caller that is going to rely on the snapshot must [examine](Repository::verdict) it. Fails if the info is unreadable
+    /// for another reason than damage.
+    pub fn verdict(&self) -> Result<Verdict> {
+        let recorded = self.health.recorded();
+        Ok(match (self.entry.status, &self.damage) {
+            (SnapshotStatus::Complete, None) => recorded.map_or(Verdict::Whole, Verdict::Damaged),
+            (SnapshotStatus::Incomplete, _) => Verdict::Gone,
+            (_, Some(error)) if is_damage(error) => Verdict::Damaged(Damage::new(DamageKind::Corrupt, error.message())),
+            (_, Some(error)) => return Err(error.clone()),
+            (SnapshotStatus::Contested, None) => return Err(Error::conflict("it has more than one info file")),
+        })
+    }
+
+    /// Whether the [verdict](Listed::verdict) is whole.
+    pub fn is_whole(&self) -> bool {
+        self.verdict() == Ok(Verdict::Whole)
+    }
 }
 
 pub(super) struct Query<'a> {
@@ -74,6 +97,10 @@ pub(super) struct Found {
     pub(super) strays: Vec<Stray>,
     /// The `__info_` object of each complete snapshot.
     pub(super) infos: BTreeMap<SnapshotId, (SnapshotObject, Stat)>,
+    /// The snapshots that have a drop marker.
+    pub(super) marked: BTreeSet<SnapshotId>,
+    /// Filled at [`Detail::Full`].
+    pub(super) on_record: OnRecord,
 }
 
 impl<'a> Query<'a> {
@@ -109,6 +136,9 @@ impl Found {
     fn add_folder(&mut self, LabelFolder { label, objects, .. }: LabelFolder) -> Result<()> {
         let mut by_timestamp: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for (object, stat) in objects.into_iter().filter(|(object, _)| !object.is_guard()) {
+            if object.kind == ObjectKind::Drop {
+                self.marked.insert(SnapshotId::new(&label, &object.timestamp)?);
+            }
             let infos = by_timestamp.entry(object.timestamp.clone()).or_default();
             infos.extend((object.kind == ObjectKind::Info).then_some((object, stat)));
         }
@@ -141,7 +171,7 @@ impl Repository {
                 self.add_summaries(&mut found, &|id| if is_in_scope(id) { query.trust } else { Source::Index }).await?;
             }
             if query.detail == Detail::Full {
-                self.add_holds_and_health(&mut found.snapshots).await?;
+                found.on_record = self.add_holds_and_health(&mut found.snapshots).await?;
             }
             if query.scope.best_at_ms.is_some() {
                 let fallbacks = found.fallbacks(&known, &is_in_scope);
@@ -228,15 +258,16 @@ impl Repository {
         Ok(())
     }
 
-    async fn add_holds_and_health(&self, all: &mut [Listed]) -> Result<()> {
+    async fn add_holds_and_health(&self, all: &mut [Listed]) -> Result<OnRecord> {
         let ids =
             all.iter().map(|one| SnapshotId::new(&one.entry.label, &one.entry.timestamp)).collect::<Result<_>>()?;
-        let (holds, mut health) = (self.holds().await?, self.health_of(Wanted::Only(&ids)).await?.snapshots);
+        let (holds, mut health) = (self.holds().await?, self.health_of(Wanted::Only(&ids)).await?);
         for listed in all {
             let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
-            (listed.held, listed.health) = (holds.contains(&id), health.remove(&id).unwrap_or_default());
-            listed.health.data_damage = listed.health.data_damage.take().or_else(|| self.unrecorded_damage_of(&id));
+            (listed.held, listed.health) = (holds.contains(&id), health.snapshots.remove(&id).unwrap_or_default());
+            listed.health.data_damage =
+                listed.health.data_damage.take().or_else(|| Some(self.unrecorded_damage_of(&id)?.problem));
         }
-        Ok(())
+        Ok(OnRecord::of(health))
     }
 }

@@ -6,10 +6,13 @@
 mod compat;
 mod index;
 pub(crate) mod list;
+mod on_record;
 mod scope;
 
+pub use on_record::{KnownDamage, OnRecord};
 pub use scope::Scope;
 
+use crate::examine::Prior;
 use crate::format::info::SnapshotInfo;
 use crate::format::layout::{SnapshotId, SnapshotObject};
 use crate::format::root::Root;
@@ -21,9 +24,10 @@ use crate::read::snapshots::{SnapshotEntry, SnapshotStatus};
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently_small, if_present, unless_transient};
 use crate::repository::shelf::Source;
+use crate::verdict::Folder;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
-use list::{Detail, Folders, Listed, Query};
+use list::{Detail, Folders, Found, Listed, Query};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
@@ -41,6 +45,8 @@ pub struct Labels {
 pub struct Infos {
     repository: Repository,
     objects: BTreeMap<SnapshotId, (SnapshotObject, Stat)>,
+    /// The snapshots that were listed with a drop marker.
+    marked: BTreeSet<SnapshotId>,
     /// What the infos that [`Infos::read`] has read refer to.
     roots: Mutex<BTreeMap<SnapshotId, Root>>,
 }
@@ -58,7 +64,13 @@ impl Repository {
 
     /// The snapshots with these labels. Beyond the listings, it takes one read per snapshot.
     pub async fn summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
-        Ok(self.list(Query::fresh(Folders::Labels(labels))).await?.snapshots)
+        Ok(self.summaries_and_damage(labels).await?.0)
+    }
+
+    /// Like [`Repository::summaries`], with the damage that the health record has for the whole repository.
+    pub async fn summaries_and_damage(&self, labels: Vec<String>) -> Result<(Vec<Listed>, OnRecord)> {
+        let found = self.list(Query::fresh(Folders::Labels(labels))).await?;
+        Ok((found.snapshots, found.on_record))
     }
 
     /// Like [`Repository::summaries`], with the cache and the caveat of [`Labels::in_scope`].
@@ -69,13 +81,19 @@ impl Repository {
     /// Like [`Repository::summaries`] of the labels of these snapshots, for callers that poll. It reads each info, but lists
     /// the label only every 15 minutes while that succeeds.
     pub async fn poll_snapshots(&self, ids: Vec<SnapshotId>) -> Result<Vec<Listed>> {
+        Ok(self.poll_snapshots_and_damage(ids).await?.0)
+    }
+
+    /// Like [`Repository::poll_snapshots`], with the damage that the health record has for the whole repository.
+    pub async fn poll_snapshots_and_damage(&self, ids: Vec<SnapshotId>) -> Result<(Vec<Listed>, OnRecord)> {
         let cache = self.summary_cache.as_ref();
         let located =
             Vec::from_iter(ids.iter().filter_map(|id| cache?.located(id).map(|(info, stat)| (id.clone(), info, stat))));
-        let mut all = Vec::new();
-        if !located.is_empty() {
-            all = self.list(Query::fresh(Folders::Located(located))).await?.snapshots;
-        }
+        let Found { snapshots: mut all, mut on_record, .. } = if located.is_empty() {
+            Found::default()
+        } else {
+            self.list(Query::fresh(Folders::Located(located))).await?
+        };
         let intact = BTreeSet::from_iter(all.iter().filter_map(|one| Some(&one.summary.as_ref()?.id)));
         let labels = BTreeSet::from_iter(ids.iter().filter(|id| !intact.contains(id)).map(|id| id.label().to_owned()));
         if !labels.is_empty() {
@@ -83,8 +101,9 @@ impl Repository {
             let found = self.list(Query::fresh(Folders::Labels(labels.into_iter().collect()))).await?;
             cache.inspect(|cache| cache.record_located(found.infos));
             all.extend(found.snapshots);
+            on_record = found.on_record;
         }
-        Ok(all)
+        Ok((all, on_record))
     }
 
     /// The snapshots with these labels, and the info of each complete one. Reads nothing.
@@ -132,7 +151,7 @@ impl Labels {
     pub async fn with_infos(self, scope: &Scope) -> Result<(Vec<Listed>, Vec<Stray>, Infos)> {
         let query = Query { scope: scope.clone(), trust: Source::Recent, ..Query::fresh(Folders::All(self.top)) };
         let found = self.repository.list(query).await?;
-        Ok((found.snapshots, found.strays, Infos::new(self.repository, found.infos)))
+        Ok((found.snapshots, found.strays, Infos::new(self.repository, found.infos, found.marked)))
     }
 
     /// The readable snapshots, without checking any that the cache or the index knows. For choices that are checked later.
@@ -147,13 +166,17 @@ impl Labels {
     pub async fn starting_with(self, start: &str) -> Result<(Vec<Listed>, Infos)> {
         let query = Query { trust: Source::Known, ..Query::fresh(Folders::StartingWith(self.top.labels, start)) };
         let found = self.repository.list(query).await?;
-        Ok((found.snapshots, Infos::new(self.repository, found.infos)))
+        Ok((found.snapshots, Infos::new(self.repository, found.infos, found.marked)))
     }
 }
 
 impl Infos {
-    fn new(repository: Repository, objects: BTreeMap<SnapshotId, (SnapshotObject, Stat)>) -> Infos {
-        Infos { repository, objects, roots: Mutex::default() }
+    fn new(
+        repository: Repository,
+        objects: BTreeMap<SnapshotId, (SnapshotObject, Stat)>,
+        marked: BTreeSet<SnapshotId>,
+    ) -> Infos {
+        Infos { repository, objects, marked, roots: Mutex::default() }
     }
 
     /// Those of the listed snapshots `ids` whose info cannot be read, with the reason. A read of the last 15 minutes counts.
@@ -169,10 +192,12 @@ impl Infos {
         Ok(concurrently_small(ids, check).await?.into_iter().flatten().collect())
     }
 
-    /// What a snapshot refers to, by a read of its info since the listing.
-    pub(crate) async fn root(&self, id: &SnapshotId) -> Result<Root> {
-        let known = self.roots.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
-        if let Some(root) = known { Ok(root) } else { Root::of(&self.read(id).await?.0) }
+    /// What the listing, and the reads since, save an examination of this snapshot.
+    pub(crate) fn prior(&self, id: &SnapshotId) -> Prior<'static> {
+        let Some((info, _)) = self.objects.get(id) else { return Prior::default() };
+        let folder = Folder { infos: vec![info.clone()], has_marker: self.marked.contains(id), has_meta: true };
+        let root = self.roots.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        Prior { folder: Some(folder), root, ..Prior::default() }
     }
 
     /// Reads a listed snapshot's info and tally from the storage. If that fails for good, the next listing reads it again.

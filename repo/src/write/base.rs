@@ -5,10 +5,11 @@ use crate::format::layout::{ObjectKind, PackId, SnapshotId};
 use crate::format::outline::Outline;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently, unless_transient};
+use crate::verdict::{Folder, Verdict};
 use crate::write::references::Unusable;
 use crate::write::references::{Listing, References};
 use bytes::Bytes;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -96,15 +97,7 @@ impl Repository {
             self.write_guard(snapshot).await?;
             objects = self.objects_of(snapshot).await?;
         }
-        // A sorted listing reaches `__drop_` before `__info_`, and a drop deletes them in the other order.
-        if !self.store.has_folders() {
-            let has = |kind| objects.iter().any(|object| object.kind == kind);
-            return Ok(has(ObjectKind::Info) && !has(ObjectKind::Drop));
-        }
-        match self.check_listed_not_dropped(snapshot, &objects).await {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(false),
-            checked => checked.map(|()| true),
-        }
+        Ok(self.verdict_by_names(snapshot, Folder::of(snapshot, &objects)).await? == Verdict::Whole)
     }
 
     /// Reads the manifests of `bases` and checks their packs. Damaged parts are left out. Writes nothing.

@@ -18,7 +18,7 @@ pub(crate) struct Usage {
     /// Whether the blobs are manifest layers instead of files.
     pub(crate) is_metadata: bool,
     /// Where the last referenced blob ends.
-    end: u64,
+    pub(crate) end: u64,
 }
 
 #[derive(Debug, Default)]

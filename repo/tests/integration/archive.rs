@@ -435,3 +435,24 @@ async fn the_markers_that_an_older_release_leaves_after_a_drop_are_no_damage_and
     repository.prune(&Remover::default(), false).await.unwrap();
     assert_eq!(markers(), 0);
 }
+
+#[tokio::test]
+async fn the_health_record_names_a_damaged_segment_until_it_is_healed_or_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, _) = write(dir.path()).await;
+    let everything = Request { scope: Scope::Repository, depth: Depth::Full, selection: Selection::All };
+    let is_known = async || {
+        let (_, on_record) = repository.summaries_and_damage(Vec::new()).await.unwrap();
+        repository.known_damage(&on_record).await.unwrap().is_some()
+    };
+    let path = records(dir.path()).remove(1);
+    let intact = fs::read(&path).unwrap();
+    for content in [b"rot", &intact[..], b"rot"] {
+        fs::write(&path, content).unwrap();
+        repository.verify_and_record(&everything, &()).await.unwrap();
+        assert_eq!(is_known().await, content != intact);
+    }
+    repository.remove_snapshot(&sample::id(), START, &|| Ok(())).await.unwrap();
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert!(!is_known().await);
+}

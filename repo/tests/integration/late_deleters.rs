@@ -124,6 +124,8 @@ async fn a_held_snapshot_whose_info_a_killed_deleter_removed_is_reported() {
     assert!(findings.len() == 1 && findings[0].snapshots.contains("s0"), "{findings:?}");
 
     repository.set_hold(&id("s0"), false).await.unwrap();
+    assert!(repository.prune(&remover(), false).await.unwrap().problems[0].contains("has lost its info"));
+    repository.drop_snapshot(&id("s0"), &remover(), &|| Ok(())).await.unwrap();
     assert_eq!(repository.prune(&remover(), false).await.unwrap().problems, [""; 0]);
 }
 

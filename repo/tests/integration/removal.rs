@@ -221,7 +221,8 @@ async fn a_job_started_during_a_drop_keeps_the_snapshot_intact() {
 async fn an_uncommitted_backup_is_kept_until_its_job_must_have_ended() {
     let (store, repository) = empty().await;
     let dir = tempfile::tempdir().unwrap();
-    sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
+    let meta = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await.meta;
+    store.delete(&repository.layout().snapshot_object(sample::id().label(), &meta.name), false).await.unwrap();
     let before = paths(&*store).await;
     // One day after 2022-04-08-15-52-29.
     let error = repository.remove_snapshot(&sample::id(), 1_649_519_549_000, &|| Ok(())).await.unwrap_err();

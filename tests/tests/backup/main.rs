@@ -20,6 +20,7 @@ mod job_concurrency;
 mod job_faults;
 mod job_life_cycle;
 mod job_states;
+mod known_damage;
 mod losses;
 mod lost_objects;
 mod main_path;

@@ -1,8 +1,8 @@
 //! Chooses, leases and reads the bases of an incremental backup, once under each leader.
 
 use super::bases::{Bases, Candidates};
+use crate::damage::remembered;
 use crate::job::carried::Carried;
-use crate::job::unrecorded;
 use crate::job_context::{JobContext, gone, with_timeout};
 use crate::job_lease::JobLease;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState};
@@ -81,7 +81,7 @@ impl LeasedBases {
             Some(usable) => candidates.index(&repository, &record, usable).await?,
             None => index?,
         };
-        if let Some(damage) = context.meta.view(|state| unrecorded::of_bases(state, job.id, bases.damaged())) {
+        if let Some(damage) = context.meta.view(|state| remembered::of_bases(state, job.id, bases.damaged())) {
             repository.check_there().await?;
             context.meta.propose(damage).await?;
         }

@@ -5,6 +5,7 @@ use super::compare::{Compared, Verdict, compare};
 use super::reader::{Query, Reader};
 use super::{hidden, wrong_rows};
 use crate::context::Context;
+use crate::damage;
 use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::common::{WHOLE_JOB, plan_whole_job};
@@ -300,7 +301,7 @@ impl Runner<'_> {
         };
         match read.await {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                open.check_not_dropped(&id).await.and(Err(Error::corrupt(error.message())))
+                damage::shown_by(&open, &id, Some(&error)).await.and(Err(Error::corrupt(error.message())))
             }
             read => read.map(|(meta, bytes)| (info, meta, bytes)),
         }

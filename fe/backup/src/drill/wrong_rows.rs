@@ -2,7 +2,7 @@
 
 use super::batch::Part;
 use crate::context::Context;
-use crate::repository::findings::report_in_health;
+use crate::damage::report_in_health;
 use crate::repository::wrong_rows::{all_marks, marked_source, source_of};
 use coffer_fe_cluster::repositories::{within, wrong_rows};
 use coffer_fe_meta::catalog::cluster::Repository;

@@ -16,5 +16,4 @@ pub(crate) mod retry_policy;
 pub mod runtime_state;
 pub(crate) mod stall;
 pub(crate) mod stalled_backend;
-pub(crate) mod unrecorded;
 pub mod verify_state;

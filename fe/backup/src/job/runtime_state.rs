@@ -15,6 +15,7 @@ use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
+use coffer_repo::verdict::is_damage;
 use coffer_stdx::error::Reason;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind};
@@ -271,8 +272,7 @@ impl Memory {
             }
             (Verdict::Skip, _) => drop(self.done.insert(key)),
             (Verdict::FailJob | Verdict::OtherReplica | Verdict::LinkAgain | Verdict::DownloadAgain, _) => {
-                let is_bad_data =
-                    matches!(key, Key::Download(_)) && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt);
+                let is_bad_data = matches!(key, Key::Download(_)) && is_damage(&error);
                 self.fatal.get_or_insert(if is_bad_data {
                     error.with_lead(BAD_SNAPSHOT).with_reason(Reason::SnapshotDamaged)
                 } else {

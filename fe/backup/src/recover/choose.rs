@@ -19,8 +19,10 @@ pub(super) struct Cluster<'a> {
     pub(super) global: Option<(&'a SnapshotSummary, Content)>,
     /// The newer ones that cannot.
     pub(super) unreadable: Vec<(&'a SnapshotSummary, Error)>,
-    /// The time and the databases of its last global snapshot, if that is after the time to restore.
+    /// The time and the databases of its last readable global snapshot, if that is after the time to restore.
     pub(super) last_catalog: Option<(u64, Vec<SavedDatabase>)>,
+    /// The global snapshots after that, and after the time to restore, which cannot be read.
+    pub(super) unreadable_later: Vec<(&'a SnapshotSummary, Error)>,
     /// The databases that only a cluster which this one replaced has backed up, each with that cluster's id.
     pub(super) left_behind: BTreeMap<String, &'a str>,
 }

@@ -6,12 +6,13 @@
 mod choose;
 mod databases;
 mod role;
+mod unread;
 
 use crate::backup::submit::properties::{lower_keys, none_left};
 use crate::context::Context;
 use crate::dating::{Dating, Doubt};
 use crate::global::{self, Change, Content};
-use crate::repository::findings::{Findings, is_damage};
+use crate::repository::findings::Findings;
 use crate::repository::flush::flush;
 use crate::repository::points::{self, Listing};
 use crate::repository::weakening;
@@ -29,6 +30,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, RecoveryPoints};
+use coffer_repo::verdict::is_damage;
 use coffer_repo::view::Scope;
 use coffer_repo::{Listed, Repository, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::time::now_ms;
@@ -138,6 +140,7 @@ async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &
     let Plan { steps, oldest_ms } = source.plan(&cluster, &mut changes, findings).boxed().await?;
     let unreadable = unreadable_rivals(&cluster, listing, oldest_ms, options.until_ms).boxed().await?;
     changes.extend(doubts(&cluster, &unreadable, &listing.strays));
+    changes.extend(unread::warnings(&cluster, listing, oldest_ms, options.until_ms).boxed().await?);
     changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, Dating::at(&listing.state, now_ms())));
     changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
     Ok(Recovery { accounts, steps, changes })
@@ -185,12 +188,16 @@ async fn read_clusters<'a>(
         }
         let later =
             summaries().filter(|one| one.is_global() && one.cluster_id == cluster.id && one.backup_time_ms > until_ms);
-        let last = later.filter(|one| !misdated.contains(&one.id)).max_by_key(|one| one.backup_time_ms);
-        if let Some(last) = last {
-            cluster.last_catalog = match read_global(open, last, findings).boxed().await {
-                Err(error) if is_damage(&error) => None,
-                content => content?.databases.map(|databases| (last.backup_time_ms, databases)),
-            };
+        let mut later = Vec::from_iter(later.filter(|one| !misdated.contains(&one.id)));
+        later.sort_by_key(|one| one.backup_time_ms);
+        while let Some(last) = later.pop() {
+            match read_global(open, last, findings).boxed().await {
+                Err(error) if is_damage(&error) => cluster.unreadable_later.push((last, error)),
+                content => {
+                    cluster.last_catalog = content?.databases.map(|databases| (last.backup_time_ms, databases));
+                    break;
+                }
+            }
         }
     }
     Ok(clusters)

@@ -1,23 +1,20 @@
 //! What reading recovery points reveals about a repository, and the one function that records it.
 
 use crate::context::Context;
+use crate::damage::{self, remembered};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::archive::Archive;
 use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::catalog::verify::UnrecordedDamage;
-use coffer_fe_meta::command::{ArchiveStep, Command, EvidenceChange, Extension, UndoChange};
-use coffer_fe_meta::feature_version::CLAIMS;
+use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
-use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
 use coffer_repo::{SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Added to the repository timeout for writing the markers of one listing, which may be thousands.
@@ -79,38 +76,34 @@ impl Findings {
         open: &coffer_repo::Repository,
         info: &SnapshotInfo,
     ) -> Result<SnapshotMeta> {
-        match open.read_meta(info).boxed().await {
-            Err(error) => Err(self.add_failed_read(open, info, error).boxed().await?),
-            read => read,
-        }
+        self.note_read(open, info, open.read_meta(info).boxed().await).await
     }
 
     /// The same for the content of a global snapshot.
-    pub(crate) async fn read_global<T: DeserializeOwned>(
+    pub(crate) async fn read_global<T: DeserializeOwned + Send>(
         &mut self,
         open: &coffer_repo::Repository,
         info: &SnapshotInfo,
     ) -> Result<T> {
-        let error = match open.read_global(info).await {
-            Ok(content) => return Ok(content),
-            Err(error) => error,
-        };
-        Err(self.add_failed_read(open, info, error).boxed().await?)
+        self.note_read(open, info, open.read_global(info).await).await
     }
 
-    /// Returns the error for the user.
-    async fn add_failed_read(
+    async fn note_read<T: Send>(
         &mut self,
         open: &coffer_repo::Repository,
         info: &SnapshotInfo,
-        error: Error,
-    ) -> Result<Error> {
+        read: Result<T>,
+    ) -> Result<T> {
+        let error = match read {
+            Ok(content) => return Ok(content),
+            Err(error) => error,
+        };
         let id = info.id()?;
-        if damage_in(open, &id, Some(&error)).await?.is_none() {
-            return Ok(error);
+        if damage::shown_by(open, &id, Some(&error)).boxed().await?.is_none() {
+            return Err(error);
         }
         self.add_damaged_snapshot(&id, &error);
-        Ok(Error::new(error.kind(), format!("{error}. The snapshot is damaged; use another one, or a copy of it")))
+        Err(Error::new(error.kind(), format!("{error}. The snapshot is damaged; use another one, or a copy of it")))
     }
 
     pub(crate) fn add_refusal(&mut self, error: &Error) {
@@ -177,7 +170,11 @@ impl Findings {
             || !self.damaged_snapshots.is_empty()
             || self.replayed.iter().any(DatabasePoints::has_discovered_damage)
         {
-            report_in_health(context, repository.id, recorded.unstored.is_none() && !self.has_other_damage).await?;
+            let is_stored = !repository.read_only && recorded.unstored.is_none();
+            damage::report_in_health(context, repository.id, is_stored && !self.has_other_damage).await?;
+            let bases = self.replayed.iter().flat_map(DatabasePoints::unreadable_snapshots);
+            let unstored = self.damaged_snapshots.keys().chain(bases).filter(|_| !is_stored);
+            damage::remember(context, repository.id, unstored.map(remembered::of_snapshot).collect()).await?;
         }
         for ((db, schedule), Gap { newest_job, reason, warning }) in self.gaps {
             let change = UndoChange::Archive {
@@ -197,72 +194,6 @@ impl Findings {
         }
         Ok(recorded)
     }
-}
-
-pub(crate) fn is_damage(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)
-}
-
-/// Returns `error` if it shows damage. Fails if the snapshot was dropped or the repository is unmounted, because its objects
-/// are then missing without being damaged.
-pub(crate) async fn damage_in<'e>(
-    open: &coffer_repo::Repository,
-    snapshot: &SnapshotId,
-    error: Option<&'e Error>,
-) -> Result<Option<&'e Error>> {
-    let Some(damage) = error.filter(|error| is_damage(error)) else { return Ok(None) };
-    within("the repository", open.check_snapshot_there(snapshot).boxed()).await.map(|()| Some(damage))
-}
-
-/// If the damage `is_stored` in the repository, any verification takes over the report. Otherwise only VERIFY REPOSITORY does.
-pub(crate) async fn report_in_health(context: &Context, repository: RepositoryId, is_stored: bool) -> Result<()> {
-    // With full storage, every listing finds the damage again. Its entries must not displace those that name a pack.
-    let is_same = |one: &UnrecordedDamage| one.pack.is_none() && one.labels.is_empty() && !one.timestamp.is_empty();
-    if context.meta.view(|state| state.unrecorded_damage.get(&repository).into_iter().flatten().any(is_same)) {
-        return Ok(());
-    }
-    let timestamp = if is_stored { String::new() } else { timestamp_text(now_ms()) };
-    note_damage(context, repository, vec![UnrecordedDamage { pack: None, labels: Vec::new(), timestamp }]).await
-}
-
-/// Logs damage that no job has found, so that health reports it and backups avoid it until a verification has rechecked it.
-pub(crate) async fn note_damage(
-    context: &Context,
-    repository: RepositoryId,
-    found: Vec<UnrecordedDamage>,
-) -> Result<()> {
-    if found.is_empty() || context.meta.view(|state| state.rules < CLAIMS) {
-        return Ok(());
-    }
-    preparatory(context.propose(Extension::Evidence(EvidenceChange::Damage { repository, found }))).await.map(drop)
-}
-
-/// Withdraws the unrecorded damage to the packs of these snapshots that have been put back. Stops at the first that has not.
-pub(crate) async fn recheck_packs(
-    context: &Context,
-    repository: &Repository,
-    labels: &BTreeSet<&String>,
-) -> Result<()> {
-    let known = context
-        .meta
-        .view(|state| state.unrecorded_damage.get(&repository.id).filter(|_| state.rules >= CLAIMS).cloned());
-    let (mut known, mut withdrawn) = (known.unwrap_or_default(), Vec::new());
-    known.retain(|one| one.pack.is_some() && matches!(&one.labels[..], [label] if labels.contains(label)));
-    if known.is_empty() {
-        return Ok(());
-    }
-    let open = within("the repository", context.open(repository)).await?;
-    for one in known {
-        let pack = one.pack.as_deref().unwrap_or_default().parse()?;
-        if !within("the repository", open.has_intact_pack(&one.labels[0], pack)).await.unwrap_or(false) {
-            break;
-        }
-        withdrawn.push(one);
-    }
-    if !withdrawn.is_empty() {
-        context.propose(Extension::Evidence(EvidenceChange::Intact { repository: repository.id, withdrawn })).await?;
-    }
-    Ok(())
 }
 
 /// Why the archive's latest changes cannot be restored, although the metadata says that they can.

@@ -1,7 +1,8 @@
-//! What a restore does before it fails on damage: it records the damage in the repository, for every snapshot that shares
-//! it, and finds the point to restore instead.
+//! What a restore does before it fails on damage: it records the damage for every snapshot that shares it, in the
+//! repository or else in the metadata, and finds the point to restore instead.
 
 use crate::context::Context;
+use crate::damage::{presence, remember, remembered, result};
 use crate::repository::findings::Findings;
 use crate::repository::points;
 use coffer_fe_meta::catalog::drill::job_of;
@@ -10,7 +11,7 @@ use coffer_fe_meta::history::exact_time;
 use coffer_repo::archive::Point;
 use coffer_repo::points::{Condition, RecoveryPoint};
 use coffer_repo::verify::{Conclusion, Depth, Request, Scope, Selection, Stamp};
-use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
+use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::error::Damaged;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -51,15 +52,9 @@ pub(super) async fn assess(context: &Context, job: &RestoreJob, damage: &Error) 
     })
 }
 
-/// Whether nothing is left of the snapshot, or a drop is deleting its files. One that has only lost its info is damaged.
 async fn was_dropped(context: &Context, job: &RestoreJob) -> Result<bool> {
     let open = context.open(&context.repository(job.repository)?).await?;
-    let Err(absence) = open.check_not_dropped(&SnapshotId::new(&job.label, &job.timestamp)?).await else {
-        return Ok(false);
-    };
-    let listed = open.snapshots_of(&job.label).await?.into_iter().find(|one| one.timestamp == job.timestamp);
-    open.check_there().await?;
-    Ok(listed.is_none_or(|one| one.status == SnapshotStatus::Incomplete && absence.kind() == ErrorKind::Conflict))
+    Ok(presence(&open, &SnapshotId::new(&job.label, &job.timestamp)?).await?.is_removed())
 }
 
 /// Verifies the snapshot's metadata, and reads only the packs that are suspect.
@@ -77,7 +72,12 @@ async fn confirm(open: &Repository, job: &RestoreJob, damage: &Error, may_write:
 
 async fn advice(context: &Context, job: &RestoreJob, damage: &Error) -> Result<String> {
     let (repository, id) = (context.repository(job.repository)?, SnapshotId::new(&job.label, &job.timestamp)?);
-    let found = confirm(&context.open(&repository).await?, job, damage, !repository.read_only).await?;
+    let open = context.open(&repository).await?;
+    let found = confirm(&open, job, damage, !repository.read_only).await?;
+    if repository.read_only || found.was_refused {
+        let unstored = remembered::of_result(open.layout(), &result::of(found.report.clone(), 0));
+        remember(context, repository.id, unstored).await?;
+    }
     let listing =
         points::list(context, &repository, found.databases.first().map(|one| one.database.as_str())).boxed().await?;
     let failed = listing.points.iter().find(|point| point.snapshot == id && !point.is_range());

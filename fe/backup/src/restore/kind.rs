@@ -2,12 +2,12 @@
 
 use super::damage::{self, Assessment};
 use super::tasks::{self, Downloads};
+use crate::damage::remembered;
 use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::common;
 use crate::job::progress::JobProgress;
 use crate::job::runtime_state::Memory;
-use crate::job::unrecorded;
 use crate::job_context::{JobContext, gone, with_timeout};
 use crate::job_kind::{JobKind, Position, Transfer, foreign_task};
 use crate::job_lease::JobLease;
@@ -86,7 +86,7 @@ impl JobKind for Restoring {
                 None => {}
             }
             // Record the damage before the job ends.
-            actions.splice(..0, unrecorded::of_failure(state, id, damage).map(Action::Propose));
+            actions.splice(..0, remembered::of_failure(state, id, damage).map(Action::Propose));
         }
         Some(actions)
     }

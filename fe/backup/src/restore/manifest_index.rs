@@ -6,8 +6,9 @@
 
 use coffer_fe_meta::catalog::job::RestoreJob;
 use coffer_proto::v1;
+use coffer_repo::verdict::is_damage;
 use coffer_repo::{Repository, SnapshotId};
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use futures::future::join_all;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -84,7 +85,7 @@ impl Reader<'_> {
         for some in numbered.chunks(READS) {
             for part in join_all(some.iter().map(|(number, name)| self.read_part(name, *number))).await {
                 match part {
-                    Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                    Err(error) if is_damage(&error) => {
                         index.damage = Some(error);
                     }
                     part => index.tablets.extend(part?),

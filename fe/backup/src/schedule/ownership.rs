@@ -4,11 +4,13 @@ pub use super::compat::in_ownership::*;
 
 use super::destination::{Destination, Role};
 use coffer_fe_meta::account::pattern::like_exactly;
+use coffer_fe_meta::catalog::cluster_recovery::Takeover;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::LedgerChange;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
 use coffer_fe_meta::state::State;
+use coffer_proto::ids::RepositoryId;
 use coffer_repo::{Listed, SnapshotSummary};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,21 +64,46 @@ pub(super) fn taken_over(state: &State, schedule: &Schedule, listed: &[Listed]) 
         return BTreeSet::new();
     };
     let snapshots = listed.iter().filter_map(|one| one.summary.as_ref());
-    let tagged = snapshots.filter(|one| one.schedule.as_ref().is_some_and(|tag| tag.id == takeover.schedule_id));
-    if tagged.clone().any(|one| one.backup_time_ms > takeover.recovered_ms) {
+    if snapshots.clone().any(|one| is_of_lost_schedule(takeover, one) && one.backup_time_ms > takeover.recovered_ms) {
         return BTreeSet::new();
     }
+    let is_covered = covered_by(state, takeover);
+    snapshots.filter(|one| is_covered(one)).map(|one| one.id.label().to_owned()).collect()
+}
+
+fn is_of_lost_schedule(takeover: &Takeover, snapshot: &SnapshotSummary) -> bool {
+    snapshot.schedule.as_ref().is_some_and(|tag| tag.id == takeover.schedule_id)
+}
+
+/// Tells whether the lost cluster's schedule took a snapshot of what was restored, and not after the restored state.
+fn covered_by<'a>(state: &'a State, takeover: &'a Takeover) -> impl Fn(&SnapshotSummary) -> bool + Sync + 'a {
     let recovered = state.extensions().recovered.iter();
     let by_name: BTreeMap<_, _> =
         recovered.filter_map(|(db, from)| Some((&state.databases.get(db)?.name, from))).collect();
-    let is_covered = |one: &&SnapshotSummary| match by_name.get(&one.database) {
-        Some(from) => {
-            (&one.cluster_id, one.database_id) == (&from.cluster_id, from.database_id)
-                && one.backup_time_ms <= from.at_ms
-        }
-        None => one.is_global() && one.backup_time_ms <= takeover.global_ms,
-    };
-    tagged.filter(is_covered).map(|one| one.id.label().to_owned()).collect()
+    move |one| {
+        is_of_lost_schedule(takeover, one)
+            && match by_name.get(&one.database) {
+                Some(from) => {
+                    (&one.cluster_id, one.database_id) == (&from.cluster_id, from.database_id)
+                        && one.backup_time_ms <= from.at_ms
+                }
+                None => one.is_global() && one.backup_time_ms <= takeover.global_ms,
+            }
+    }
+}
+
+/// Tells whether retention [counts](Members::counts) a snapshot in this repository for the schedule with this id, or will once
+/// the schedule is resumed. The schedule's verification must cover all those.
+pub(crate) fn in_repository<'a>(
+    state: &'a State,
+    schedule: &String,
+    repository: RepositoryId,
+) -> impl Fn(&SnapshotSummary) -> bool + Sync + use<'a> {
+    let all = [Role::First, Role::Copy, Role::FormerCopies].map(|role| Destination::find(state, schedule, role));
+    let here = all.into_iter().flatten().filter(|one| one.repository().is_ok_and(|found| found.id == repository));
+    let members = Vec::from_iter(here.map(|destination| Members { destination, taken_over: BTreeSet::new() }));
+    let is_covered = state.extensions().takeovers.get(schedule).map(|takeover| covered_by(state, takeover));
+    move |one| members.iter().any(|members| members.counts(one)) || is_covered.as_ref().is_some_and(|test| test(one))
 }
 
 /// The labels and sequence numbers of unowned snapshots of this schedule's databases that were taken by a schedule of

@@ -10,6 +10,7 @@ use super::clock::{clock_steps, misdated_backup};
 use super::copies::CopyStatus;
 use super::unreadable::Unreadable;
 use super::{archive, copies, drills, global, lateness, lost, migration, runs, set_aside};
+use crate::damage::InRepository;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
 use coffer_fe_meta::catalog::copy::COPY_TO;
@@ -24,6 +25,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::time;
 use coffer_proto::ids::{PartitionId, RepositoryId};
 use coffer_repo::Listed;
+use coffer_repo::view::KnownDamage;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,6 +98,8 @@ impl Health {
     }
 }
 
+type Recorded = BTreeMap<RepositoryId, coffer_stdx::Result<KnownDamage>>;
+
 /// What `assess` needs to know apart from the metadata.
 #[derive(Debug)]
 pub(crate) struct Observed<'a> {
@@ -104,6 +108,8 @@ pub(crate) struct Observed<'a> {
     pub(crate) gone: Vec<Candidate>,
     /// The schedules' newest global snapshots that are gone or damaged.
     pub(crate) lost_globals: &'a BTreeSet<global::Place>,
+    /// What the health records of the repositories show.
+    pub(crate) recorded: &'a Recorded,
     /// The errors of the repositories that failed their last check.
     pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
     pub(crate) unreadable: Unreadable,
@@ -171,7 +177,7 @@ pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<
 }
 
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
-    let Observed { newest, gone, lost_globals, faults, unreadable, now_ms } = observed;
+    let Observed { newest, gone, lost_globals, recorded, faults, unreadable, now_ms } = observed;
     let (mut tables_left_out, mut former_name) = (0, None);
     let mut findings = problems_in_catalog(state, database, now_ms);
     findings.extend(unreadable.describe().map(|text| Finding::new(Status::Warning, Cause::Unavailable, text)));
@@ -197,11 +203,11 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
             let text = "No recent backup by this cluster is in a repository";
             findings.push(Finding::new(Status::Unprotected, Cause::Unprotected, text));
             findings.extend(lateness_without_backup(state, database, now_ms));
-            findings.extend(other_damage(state, database, None));
+            findings.extend(other_damage(state, database, None, recorded));
         }
         Some(newest) => {
             findings.extend(integrity(newest));
-            findings.extend(other_damage(state, database, Some(newest)));
+            findings.extend(other_damage(state, database, Some(newest), recorded));
             tables_left_out = missing_tables(state, database, &gone, &mut findings);
             // A failure of the whole run is reported once, for the database.
             let working = schedules(state, database).filter(|one| runs::problem(state, one, &database.name).is_none());
@@ -434,7 +440,7 @@ fn unreachable_repositories(
 
 /// Findings for damage in the repositories of the newest backup and of the active schedules. The repository of a later
 /// backup that seems to be gone counts too, because that backup may have lost its info.
-fn other_damage(state: &State, database: &Database, newest: Option<&Newest>) -> Vec<Finding> {
+fn other_damage(state: &State, database: &Database, newest: Option<&Newest>, recorded: &Recorded) -> Vec<Finding> {
     let active = schedules(state, database).filter(|schedule| !schedule.paused);
     let found = newest.map(|newest| &newest.backup);
     let later = candidates(state, database).into_iter().take_while(|backup| Some(backup) != found);
@@ -446,15 +452,15 @@ fn other_damage(state: &State, database: &Database, newest: Option<&Newest>) -> 
         used.remove(&newest.backup.repository);
     }
     let finding = |id: &RepositoryId| {
-        let name = &state.repositories.get(id)?.name;
-        let text = match state.repository_health.get(id).map_or(0, |health| health.damaged_snapshots) {
-            0 if state.unrecorded_damage.contains_key(id) => {
-                format!("A job found damage; run VERIFY REPOSITORY `{name}`")
+        let repository = state.repositories.get(id)?;
+        match InRepository::of(state, repository, recorded.get(id)) {
+            InRepository::Nothing => None,
+            InRepository::Damage(text) => Some(Finding::new(Status::Warning, Cause::Damaged, text)),
+            InRepository::Unknown(error) => {
+                let text = format!("Cannot tell whether repository {} records damage: {error}", repository.name);
+                Some(Finding::new(Status::Unknown, Cause::Unreadable, text))
             }
-            0 => return None,
-            count => format!("Damaged snapshots at the last verification of repository {name}: {count}"),
-        };
-        Some(Finding::new(Status::Warning, Cause::Damaged, text))
+        }
     };
     used.iter().filter_map(finding).collect()
 }
@@ -467,8 +473,8 @@ fn integrity(newest: &Newest) -> Option<Finding> {
             return Some(Finding::new(Status::Unknown, Cause::Unreadable, text));
         }
     };
-    let damage = listed.damage.as_ref().map(ToString::to_string);
-    if let Some(damage) = damage.as_deref().or(listed.health.damage()) {
+    let damage = listed.verdict().map_or_else(|error| Some(error.to_string()), |one| Some(one.damage()?.to_string()));
+    if let Some(damage) = damage {
         return Some(Finding::new(Status::Damaged, Cause::Damaged, format!("The newest backup is damaged: {damage}")));
     }
     if let Some(lacks) = listed.summary.as_ref().and_then(|summary| summary.lost_partitions().describe()) {

@@ -2,7 +2,7 @@
 
 use super::coverage::{self, Candidate, Health, Newest, Observed};
 use super::global::Place;
-use super::newest::{Caller, find_newest_of, look_up_all, lost_globals};
+use super::newest::{Caller, Records, find_newest_of, look_up_all, lost_globals};
 use super::unreadable::Scans;
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
@@ -10,6 +10,7 @@ use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_repo::view::KnownDamage;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
@@ -43,6 +44,7 @@ struct Lookup {
     newest: Option<Newest>,
     gone: Vec<Candidate>,
     lost_globals: Arc<BTreeSet<Place>>,
+    recorded: Arc<BTreeMap<RepositoryId, Result<KnownDamage>>>,
 }
 
 /// The metadata whose change outdates a lookup: the recent backups, and the last verification and the amount of
@@ -123,10 +125,10 @@ impl Monitor {
     }
 
     async fn look_up(&self, context: &Context, state: &State, databases: Vec<&Database>, caller: Caller) {
-        let at = Instant::now();
+        let (at, records) = (Instant::now(), Records::default());
         let globals = async { if databases.is_empty() { BTreeSet::new() } else { lost_globals(context, state).await } };
         let (mut found, lost_globals) =
-            futures::join!(find_newest_of(context, state, &databases, caller), globals.boxed());
+            futures::join!(find_newest_of(context, state, &databases, caller, &records), globals.boxed());
         let lost_globals = Arc::new(lost_globals);
         let mut supplements = Vec::new();
         for (db, newest) in &found {
@@ -134,23 +136,26 @@ impl Monitor {
             supplements.extend(backups.into_iter().map(|backup| (*db, backup)));
         }
         let mut gone: BTreeMap<DbId, Vec<Candidate>> = BTreeMap::new();
-        for (db, backup, listed) in look_up_all(context, state, supplements, caller).await {
+        for (db, backup, listed) in look_up_all(context, state, supplements, caller, &records).await {
             gone.entry(db).or_default().extend(listed.is_none().then_some(backup));
         }
         let copies =
             databases.iter().flat_map(|db| coverage::copies(state, db).into_iter().map(|copy| (db.id, copy))).collect();
-        for (db, copy, listed) in look_up_all(context, state, copies, caller).await {
-            let is_intact =
-                matches!(listed, Some(Ok(listed)) if listed.damage.is_none() && listed.health.damage().is_none());
+        for (db, copy, listed) in look_up_all(context, state, copies, caller, &records).await {
+            let is_intact = matches!(listed, Some(Ok(listed)) if listed.is_whole());
             gone.entry(db).or_default().extend((!is_intact).then_some(copy));
         }
+        let recorded = Arc::new(records.confirm().await);
         let mut lookups = self.lookups();
         lookups.retain(|db, lookup| state.databases.contains_key(db) || lookup.at > at);
         for database in databases {
             if lookups.get(&database.id).is_none_or(|other| other.at <= at) {
                 let (newest, gone) = (found.remove(&database.id), gone.remove(&database.id).unwrap_or_default());
                 let (inputs, lost_globals) = (inputs(state, database), Arc::clone(&lost_globals));
-                lookups.insert(database.id, Lookup { at, inputs, newest, gone, lost_globals });
+                lookups.insert(
+                    database.id,
+                    Lookup { at, inputs, newest, gone, lost_globals, recorded: Arc::clone(&recorded) },
+                );
             }
         }
     }
@@ -189,9 +194,18 @@ impl Monitor {
                     (backup.map(|backup| Newest { backup, listed }), Vec::new(), Arc::default())
                 }
             };
+            let recorded =
+                self.lookups().get(&database.id).map(|lookup| Arc::clone(&lookup.recorded)).unwrap_or_default();
             let unreadable = self.scans.lock().unwrap_or_else(PoisonError::into_inner).of(database.id);
-            let observed =
-                Observed { newest, gone, lost_globals: &lost, faults: &faults, unreadable, now_ms: now_ms() };
+            let observed = Observed {
+                newest,
+                gone,
+                lost_globals: &lost,
+                recorded: &recorded,
+                faults: &faults,
+                unreadable,
+                now_ms: now_ms(),
+            };
             let archiving = coverage::schedules(state, database).filter(|one| one.spec.is_continuous());
             let ages: Option<Vec<Duration>> =
                 archiving.map(|one| context.state_of(one.spec.repository).audit_age(database.id)).collect();

@@ -7,10 +7,13 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_repo::view::{KnownDamage, OnRecord};
 use coffer_repo::{Listed, SnapshotId, SnapshotStatus};
 use coffer_store::requests::Activity;
+use futures::FutureExt;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// A repository is reported as unreadable after this time plus [`PER_LABEL`] for each label.
@@ -25,12 +28,29 @@ pub(super) enum Caller {
     Poller,
 }
 
+/// The damage on record in each repository that a lookup has read. It comes with the lookups, without a further request.
+#[derive(Default)]
+pub(super) struct Records(Mutex<BTreeMap<RepositoryId, (coffer_repo::Repository, OnRecord)>>);
+
+impl Records {
+    /// For each repository whose recorded damage is still there, some of it, or why that is unknown.
+    pub(super) async fn confirm(self) -> BTreeMap<RepositoryId, Result<KnownDamage>> {
+        let confirm = |(id, (open, on_record)): (RepositoryId, (coffer_repo::Repository, OnRecord))| {
+            async move { Some((id, in_time(REPOSITORY_TIMEOUT, open.known_damage(&on_record)).await.transpose()?)) }
+                .boxed()
+        };
+        let all = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
+        join_all(Vec::from_iter(all.into_iter().map(confirm))).await.into_iter().flatten().collect()
+    }
+}
+
 /// Finds each database's newest backup that still exists. If one is gone from its repository, tries the next older.
 pub(super) async fn find_newest_of(
     context: &Context,
     state: &State,
     databases: &[&Database],
     caller: Caller,
+    records: &Records,
 ) -> BTreeMap<DbId, Newest> {
     let mut open: BTreeMap<DbId, _> =
         databases.iter().map(|db| (db.id, coverage::candidates(state, db).into_iter())).collect();
@@ -41,7 +61,7 @@ pub(super) async fn find_newest_of(
         if round.is_empty() {
             return newest;
         }
-        for (db, backup, listed) in look_up_all(context, state, round, caller).await {
+        for (db, backup, listed) in look_up_all(context, state, round, caller, records).await {
             if let Some(listed) = listed {
                 open.remove(&db);
                 newest.insert(db, Newest { backup, listed });
@@ -56,6 +76,7 @@ pub(super) async fn look_up_all(
     state: &State,
     backups: Vec<(DbId, Candidate)>,
     caller: Caller,
+    records: &Records,
 ) -> Vec<(DbId, Candidate, Option<std::result::Result<Listed, String>>)> {
     let mut wanted: BTreeMap<RepositoryId, BTreeSet<(String, String)>> = BTreeMap::new();
     for (_, backup) in &backups {
@@ -65,7 +86,12 @@ pub(super) async fn look_up_all(
         let ids =
             snapshots.iter().map(|(label, timestamp)| SnapshotId::new(label, timestamp).ok()).collect::<Option<_>>();
         let labels = snapshots.into_iter().map(|(label, _)| label).collect();
-        (id, look_up(context, state, id, labels, ids.filter(|_| caller == Caller::Poller)).await)
+        let found = look_up(context, state, id, labels, ids.filter(|_| caller == Caller::Poller)).await;
+        let keep_record = |(open, (listed, on_record))| {
+            records.0.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (open, on_record));
+            listed
+        };
+        (id, found.map(keep_record))
     });
     let listings: BTreeMap<_, _> = join_all(lookups).await.into_iter().collect();
     let find = |(db, backup): (DbId, Candidate)| {
@@ -87,12 +113,9 @@ pub(super) async fn look_up_all(
 /// The schedules' newest global snapshots that are gone or damaged. An unreadable repository is reported elsewhere.
 pub(super) async fn lost_globals(context: &Context, state: &State) -> BTreeSet<Place> {
     let all = |state: &State| BTreeSet::from_iter(state.schedules.values().flat_map(|one| global::newest(state, one)));
-    let is_intact = |one: &Listed| {
-        one.entry.status == SnapshotStatus::Complete && one.damage.is_none() && one.health.damage().is_none()
-    };
     let if_lost = async |(id, label): Place| {
-        let listed = look_up(context, state, id, [label.clone()].into(), None).await.ok()?;
-        (!listed.iter().any(is_intact)).then_some((id, label))
+        let (_, (listed, _)) = look_up(context, state, id, [label.clone()].into(), None).await.ok()?;
+        (!listed.iter().any(Listed::is_whole)).then_some((id, label))
     };
     let lost: BTreeSet<Place> = join_all(all(state).into_iter().map(if_lost)).await.into_iter().flatten().collect();
     // Retention may have expired one after a run that `state` does not show yet.
@@ -106,16 +129,21 @@ async fn look_up(
     id: RepositoryId,
     labels: BTreeSet<String>,
     polled: Option<Vec<SnapshotId>>,
-) -> Result<Vec<Listed>> {
+) -> Result<(coffer_repo::Repository, (Vec<Listed>, OnRecord))> {
     let found = state.repositories.get(&id).ok_or_else(|| Error::bug(format!("no repository {id}")))?;
     let limit = REPOSITORY_TIMEOUT + PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
     let read = async {
         let open = context.open(found).await?;
-        match polled {
-            Some(ids) => open.poll_snapshots(ids).await,
-            None => open.summaries(labels.into_iter().collect()).await,
-        }
+        let found = match polled {
+            Some(ids) => open.poll_snapshots_and_damage(ids).await?,
+            None => open.summaries_and_damage(labels.into_iter().collect()).await?,
+        };
+        Ok((open, found))
     };
+    in_time(limit, read).await
+}
+
+async fn in_time<T>(limit: Duration, read: impl Future<Output = Result<T>>) -> Result<T> {
     let late = || Error::timeout(format!("no answer within {} s; see SHOW REPOSITORIES", limit.as_secs()));
     coffer_stdx::progress::timeout(limit, Activity::Health.scope(read)).await.ok_or_else(late)?
 }

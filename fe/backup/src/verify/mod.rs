@@ -3,7 +3,6 @@
 mod kind;
 mod planner;
 pub mod request;
-pub(crate) mod result;
 mod submit;
 pub(crate) mod tasks;
 

@@ -1,14 +1,15 @@
 //! The tasks of VERIFY and REPAIR. The leader reads the metadata, and backends read and rewrite the packs.
 
 use crate::copy::backends::Route;
+use crate::damage::{remembered, result};
 use crate::job::action::{Fact, Key};
 use crate::job::batches;
 use crate::job::common::TASKS_PER_BACKEND;
-use crate::job::unrecorded;
 use crate::job::verify_state::{Batch, Listing};
 use crate::job_context::{JobContext, gone, unexpected};
 use crate::repository::wrong_rows;
-use crate::verify::{request, result};
+use crate::schedule::ownership;
+use crate::verify::request;
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
 use coffer_fe_meta::command::{EvidenceChange, Extension};
 use coffer_fe_meta::feature_version::CLAIMS;
@@ -46,7 +47,13 @@ impl Verifying {
         self.batches.lock().await.clear();
         let repository = runner.open(Key::Inventory(from), job.spec.repository).await?;
         let mut inventory = match job.schedule() {
-            Some(_) => repository.inventory_of_turn(&request::of(&job.spec), from, completed_pass(&job)).await?,
+            Some(schedule) => {
+                let state = runner.context.meta.view(State::clone);
+                let inherited = ownership::in_repository(&state, schedule, job.spec.repository);
+                repository
+                    .inventory_of_schedule(&request::of(&job.spec), from, completed_pass(&job), &inherited)
+                    .await?
+            }
             None => repository.inventory(&request::of(&job.spec), from).await?,
         };
         let wanted = all_backends(runner).len() * TASKS_PER_BACKEND;
@@ -91,7 +98,7 @@ impl Verifying {
         let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified: completed_pass(&job) });
         let inventory = Arc::clone(&*self.inventory.lock().await);
         let examiner = BackendExaminer { runner, repaired: &self.repaired, job: &job, unavailable: Mutex::default() };
-        let if_stored = runner.context.meta.view(|state| unrecorded::of_stored(state, &job));
+        let rechecked = runner.context.meta.view(|state| remembered::rechecked_by(state, &job, read_only));
         let repository = runner.open(Key::Conclude, job.spec.repository).await?;
         // The conclusion deletes the marks of snapshots that are gone.
         wrong_rows::learn_lost(&runner.context, job.spec.repository, &repository).boxed().await?;
@@ -99,7 +106,7 @@ impl Verifying {
             repository.conclusion(&inventory, suspects, &examiner, stamp).await?;
         crate::log::verified(&runner.context, job.id, &databases).await?;
         if read_only {
-            report.warnings.push("The repository is READ ONLY, so SHOW SNAPSHOT does not show this result".to_owned());
+            report.warnings.push("The repository is READ ONLY, so it does not record this result. Only this cluster remembers the damage, if any".to_owned());
         }
         if report.damaged_objects > 0 {
             let unavailable = examiner.unavailable.into_inner().into_iter().take(MAX_NAMED_BACKENDS);
@@ -108,10 +115,10 @@ impl Verifying {
         }
         let repaired = self.repaired.lock().await.len() as u64;
         let result = result::of(report, repaired);
-        let unstored = |state: &_| {
-            unrecorded::of_unstored(state, job.id, repository.layout(), &result, coffer_stdx::time::now_ms())
-        };
-        if let Some(change) = if was_refused { runner.context.meta.view(unstored) } else { if_stored } {
+        let found =
+            if read_only || was_refused { remembered::of_result(repository.layout(), &result) } else { Vec::new() };
+        let rechecked = if was_refused { Vec::new() } else { rechecked };
+        if let Some(change) = runner.context.meta.view(|state| remembered::change(state, job.id, found, rechecked)) {
             runner.context.meta.propose(change).await?;
         }
         if let Some(change) = runner.context.meta.view(|state| read_back(state, &job, &databases)) {

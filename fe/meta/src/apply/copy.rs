@@ -67,7 +67,7 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
     let tried = job.spec.labels.take_if(|_| job.spec.schedule.is_some()).filter(|_| end.result.is_some());
     let job = job.clone();
     job_condition::after_step(state, id);
-    if state.repositories.get(&job.spec.source).is_some_and(|source| !source.read_only) {
+    if job_condition::remembers_damage(state, job.spec.source) {
         job_condition::note_damage(state, job.spec.source, &end.damage, &[]);
     }
     let copies = job.spec.schedule.as_ref().and_then(|id| state.resilience.schedule_copies.get(id));

@@ -7,8 +7,7 @@ use crate::state::State;
 pub(super) fn change(state: &mut State, change: &EvidenceChange, now_ms: u64) {
     match change {
         EvidenceChange::Damage { repository, found } => {
-            // No verification could ever record the damage of a READ ONLY repository.
-            if state.repositories.get(repository).is_some_and(|one| !one.read_only) {
+            if job_condition::remembers_damage(state, *repository) {
                 job_condition::note_damage(state, *repository, found, &[]);
             }
         }

@@ -52,6 +52,11 @@ pub(super) fn change(state: &mut State, id: JobId, change: &ConditionChange) -> 
     Ok(Outcome::Done)
 }
 
+pub(super) fn remembers_damage(state: &State, repository: RepositoryId) -> bool {
+    let is_new_enough = state.rules >= crate::feature_version::READ_ONLY_DAMAGE;
+    state.repositories.get(&repository).is_some_and(|one| is_new_enough || !one.read_only)
+}
+
 /// Adds `found` to the damage that a repository does not record, and removes what it has `recorded`.
 pub(super) fn note_damage(
     state: &mut State,

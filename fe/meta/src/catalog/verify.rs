@@ -141,7 +141,8 @@ pub struct DamagedObject {
 }
 
 /// Damage that this cluster has seen and the repository does not record: a restore found it, or a verification could
-/// not store its result. The cluster treats it as recorded until a verification has rechecked it and stored the result.
+/// not store its result. The cluster treats it as recorded until a verification has rechecked it and stored the result, or has
+/// rechecked it in a READ ONLY repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnrecordedDamage {
     /// The id of the damaged pack; `None` for any other object.

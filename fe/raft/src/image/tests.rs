@@ -565,4 +565,5 @@ mod rules_14;
 mod rules_15;
 mod rules_16;
 mod rules_17;
+mod rules_18;
 mod wrong_rows;

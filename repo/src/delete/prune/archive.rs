@@ -1,20 +1,23 @@
 //! Deletes the expired segments of the archive. A marker comes first, so that the next PRUNE finishes after a crash and
 //! no verification takes the remains for damage.
 
-use super::report::{Reason, Tally};
+use super::report::{Problems, Reason, Tally};
 use crate::archive::segment::{Segment, Segments};
 use crate::delete::collector::Scan;
+use crate::examine::Prior;
 use crate::format::layout::Layout;
-use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId};
+use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
 use crate::repository::advice::PruneAdvice;
 use crate::repository::objects::{Packs, concurrently, concurrently_small, unless_transient};
+use crate::verdict::{Depth, Verdict};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
-use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream, try_join};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 /// Segments that are deleted together. The paths of their objects are in memory, up to some 40,000 for each.
@@ -33,22 +36,6 @@ const FOREIGN_GRACE_MS: u64 = 7 * 86_400_000;
 /// may doubt a jump of its clock by up to this much.
 const FOREIGN_MARGIN_MS: u64 = 8 * 86_400_000;
 
-/// What reading a snapshot that should replace earlier segments has shown.
-enum Successor {
-    /// It restores. With a text, one of the two copies of a manifest is lost.
-    Complete(Option<String>),
-    /// It is damaged, or the storage refuses to deliver it.
-    Failed(Error),
-    Dropped,
-}
-
-#[derive(Default)]
-pub(super) struct Expired {
-    pub(super) segments: Vec<PackPrefix>,
-    /// One for each failed check of a snapshot, which keeps the segments before it.
-    pub(super) problems: Vec<String>,
-}
-
 pub(super) struct ListedSegment {
     pub(super) id: PackPrefix,
     objects: Vec<String>,
@@ -61,6 +48,17 @@ pub(super) fn batches(all: &Segments, expired: &[PackPrefix]) -> Vec<Vec<PackPre
     let size =
         |some: &[PackPrefix]| if some.iter().all(|id| short.contains(id)) { SHORT_AT_ONCE } else { SEGMENTS_AT_ONCE };
     expired.chunks(SHORT_AT_ONCE).flat_map(|some| some.chunks(size(some))).map(<[_]>::to_vec).collect()
+}
+
+fn unknown_damage(error: &Error) -> String {
+    let advice = match error.kind() {
+        ErrorKind::Corrupt => "Run VERIFY REPOSITORY, which replaces them",
+        _ => "Make them readable",
+    };
+    format!(
+        "No archived changes were expired, because the verification results cannot be read, and may record damage to the \
+         snapshots that would replace them: {error}. {advice}"
+    )
 }
 
 impl Repository {
@@ -82,14 +80,20 @@ impl Repository {
     }
 
     /// The segments to delete. `scan` must be newer than `segments`, so that it shows the backup of each.
-    pub(super) async fn expired_segments(&self, segments: &Segments, scan: &Scan, packs: &Packs) -> Result<Expired> {
+    pub(super) async fn expired_segments(
+        &self,
+        segments: &Segments,
+        scan: &Scan,
+        packs: &Packs,
+        problems: &mut Problems,
+    ) -> Result<Vec<PackPrefix>> {
         let leases = || scan.leases.iter().filter(|found| !found.has_ended);
         if !scan.strays.is_empty() || leases().any(|found| found.content.is_err()) {
-            return Ok(Expired::default());
+            return Ok(Vec::new());
         }
-        let mut found = Expired::default();
+        let mut found = Vec::new();
         for id in &segments.unreadable {
-            found.segments.extend(self.is_expired(*id).await?.then_some(*id));
+            found.extend(self.is_expired(*id).await?.then_some(*id));
         }
         if segments.readable.is_empty() {
             return Ok(found);
@@ -98,8 +102,7 @@ impl Repository {
         let leases = || leases().filter_map(|found| found.content.as_ref().ok());
         let base = |segment: &Segment, unreadable: &BTreeSet<SnapshotId>| {
             let id = &segment.head.snapshot;
-            let has =
-                |kind| scan.snapshots.get(id).is_some_and(|objects| objects.keys().any(|object| object.kind == kind));
+            let folder = scan.folder(id);
             let is_damaged = health.snapshots.get(id).is_some_and(|known| known.damage().is_some())
                 || self.suspect_labels.contains_key(id.label())
                 || unreadable.contains(id);
@@ -108,7 +111,7 @@ impl Repository {
             let is_leased = readers().any(|lease| !lease.is_of_attachment());
             let is_lingering = self.prune_advice.as_ref().is_some_and(|advice| advice.is_lingering(id));
             let is_open = self.open_segments.contains_key(&segment.head.id);
-            match (has(ObjectKind::Info), has(ObjectKind::Drop)) {
+            match (!folder.infos.is_empty(), folder.has_marker) {
                 (true, false) if is_leased && !is_damaged => Base::LeasedIntact,
                 _ if is_leased => Base::Leased,
                 (true, false) if !is_damaged && holds.contains(id) => Base::Held,
@@ -125,54 +128,60 @@ impl Repository {
         let (mut confirmed, mut unreadable) = (BTreeSet::new(), BTreeSet::new());
         loop {
             let expiry = confirmed_expiry(segments, |segment| base(segment, &unreadable), &confirmed);
+            // The results may have been the only record that a snapshot's packs are rotten, or its rows wrong.
+            if let Some(error) = &health.unreadable {
+                let is_due = !expiry.awaited.is_empty() || !expiry.expired.is_empty();
+                problems.texts.extend(is_due.then(|| unknown_damage(error)));
+                return Ok(found);
+            }
             if expiry.awaited.is_empty() {
-                found.segments.extend(expiry.expired);
+                found.extend(expiry.expired);
                 // An unmounted file system lists no snapshots.
                 return self.check_there().await.map(|()| found);
             }
-            let check = |id: SnapshotId| async move { Ok((self.successor(&id, scan, packs).await?, id)) }.boxed();
-            let checks = Vec::from_iter(expiry.awaited.into_iter().map(check));
-            let checked: Result<Vec<_>> = stream::iter(checks).buffered(CHECKED_AT_ONCE).boxed().try_collect().await;
-            for (successor, id) in checked? {
-                if let Successor::Failed(error) = &successor {
-                    found.problems.push(format!(
-                        "Cannot expire the archived changes before snapshot {id}, because its check failed: {error}. If a \
-                         pack is damaged, use REPAIR SNAPSHOT; for other files, COPY SNAPSHOT and VERIFY; or drop it"
-                    ));
-                }
-                if let Successor::Complete(Some(warning)) = &successor {
-                    found.problems.push(format!("Snapshot {id} restores, but {warning}; use REPAIR SNAPSHOT"));
-                }
-                if matches!(successor, Successor::Complete(_)) { &mut confirmed } else { &mut unreadable }.insert(id);
+            for (id, is_reliable) in self.check_successors(expiry.awaited, scan, packs, problems).await? {
+                if is_reliable { &mut confirmed } else { &mut unreadable }.insert(id);
             }
         }
     }
 
-    async fn successor(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<Successor> {
-        Ok(match unless_transient(self.check_restorable(id, scan, packs).await)? {
-            Ok(warning) => Successor::Complete(warning),
-            Err(error) if self.has_info(id).await? => Successor::Failed(error),
-            Err(_) => Successor::Dropped,
-        })
-    }
-
-    /// Reads all metadata of a snapshot from the storage, and checks the sizes of its packs, but not their content.
-    async fn check_restorable(&self, id: &SnapshotId, scan: &Scan, packs: &Packs) -> Result<Option<String>> {
-        let objects = scan.snapshots.get(id).into_iter().flat_map(|objects| objects.keys());
-        let infos = Vec::from_iter(objects.filter(|object| object.kind == ObjectKind::Info));
-        let [info] = infos[..] else { return Err(Error::corrupt("it has more than one info file")) };
-        let info = self.read_listed(id, info).await?.info;
-        let (_, references) = try_join!(self.read_meta(&info).map_ok(drop), self.references_in(&info))?;
-        // `packs` may be older than the snapshot.
-        let doubtful = references.missing(packs);
-        let relisted = self.packs_of(&doubtful.iter().map(PackId::prefix).collect()).await?;
-        let lost = &doubtful & &references.missing(&relisted);
-        let describe = |pack: &PackId| format!("'{}' is missing or truncated", self.layout.pack(pack));
-        // The manifests have just been read, so one copy of each is intact.
-        match lost.iter().find(|pack| !references.packs[*pack].is_metadata) {
-            Some(pack) => Err(Error::corrupt(describe(pack))),
-            None => Ok(lost.first().map(describe)),
+    /// Examines the snapshots that would replace expiring segments, and tells for each whether it can.
+    async fn check_successors(
+        &self,
+        ids: impl IntoIterator<Item = SnapshotId>,
+        scan: &Scan,
+        packs: &Packs,
+        problems: &mut Problems,
+    ) -> Result<Vec<(SnapshotId, bool)>> {
+        let check = |id: SnapshotId| {
+            async move {
+                let prior = Prior { folder: Some(scan.folder(&id)), packs: Some(packs), ..Prior::default() };
+                let examined = unless_transient(self.examine_with(&id, Depth::Objects, prior).await)?;
+                Ok((id, examined.map(|(verdict, _)| verdict)))
+            }
+            .boxed()
+        };
+        let checks = Vec::from_iter(ids.into_iter().map(check));
+        let checked: Result<Vec<_>> = stream::iter(checks).buffered(CHECKED_AT_ONCE).boxed().try_collect().await;
+        let mut outcomes = Vec::new();
+        for (id, verdict) in checked? {
+            let failed = |why: &dyn Display| {
+                format!(
+                    "Cannot expire the archived changes before snapshot {id}, because its check failed: {why}. If a pack is \
+                     damaged, use REPAIR SNAPSHOT; for other files, COPY SNAPSHOT and VERIFY; or drop it"
+                )
+            };
+            let problem = match &verdict {
+                Ok(Verdict::Damaged(damage)) if damage.has_mirror => {
+                    Some(format!("Snapshot {id} restores, but {damage}; use REPAIR SNAPSHOT"))
+                }
+                Ok(verdict) => verdict.damage().map(|damage| failed(damage)),
+                Err(error) => Some(failed(error)),
+            };
+            problem.into_iter().for_each(|problem| problems.add(id.clone(), problem));
+            outcomes.push((id, verdict.is_ok_and(|verdict| verdict.is_reliable())));
         }
+        Ok(outcomes)
     }
 
     /// The segments that another cluster may still be writing.

@@ -18,8 +18,6 @@ pub(super) struct Orphan {
     pub(super) shared: BTreeSet<PackPrefix>,
     /// For a `__drop_` marker, the file names that it lists.
     pub(super) names: BTreeSet<String>,
-    /// Whether it is the `__meta_` object of a snapshot in a vault.
-    pub(super) is_native: bool,
 }
 
 /// What is known about the jobs that wrote to the repository.
@@ -30,8 +28,9 @@ pub(super) struct Jobs {
     /// Running jobs, each with its lease holder.
     running: BTreeMap<PackPrefix, String>,
     recently_active: BTreeSet<PackPrefix>,
-    /// The jobs whose snapshots in a vault have lost their info. Every writer of a vault takes a lease, and a failed one leaves it.
-    lost_infos: BTreeMap<PackPrefix, SnapshotId>,
+    /// The snapshots that may have [lost their info](crate::verdict::DamageKind::LostInfo), and the jobs that wrote them.
+    pub(super) lost_infos: BTreeSet<SnapshotId>,
+    of_lost_infos: BTreeSet<PackPrefix>,
     /// A job that wrote an object at or after this time counts as recently active.
     cutoff_ms: u64,
 }
@@ -59,26 +58,19 @@ impl Jobs {
         }
         let recent = packs.iter().filter(|(_, stat)| stat.modified_ms >= jobs.cutoff_ms);
         jobs.recently_active.extend(recent.map(|(pack, _)| pack.prefix()));
-        let without_info = BTreeSet::from_iter(scan.without_info());
-        for meta in orphans.iter().filter(|orphan| orphan.is_native && without_info.contains(&orphan.snapshot)) {
-            let unleased =
-                meta.jobs.iter().filter(|job| !jobs.running.contains_key(job) && !jobs.expired.contains(job));
-            jobs.lost_infos.extend(unleased.map(|job| (*job, meta.snapshot.clone())));
-        }
+        let unexplained =
+            scan.without_info().into_iter().filter(|id| !scan.leases.iter().any(|found| found.writes(id)));
+        jobs.lost_infos = unexplained.cloned().collect();
+        let of_lost = orphans.iter().filter(|orphan| jobs.lost_infos.contains(&orphan.snapshot));
+        jobs.of_lost_infos = of_lost.flat_map(|orphan| &orphan.jobs).copied().collect();
         jobs
-    }
-
-    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
-        self.lost_infos.values().map(|id| {
-            format!("Snapshot {id} was kept, because it has lost its info. Repair it from a second vault, or drop it")
-        })
     }
 
     fn reason_to_keep(&self, job: &PackPrefix) -> Option<Reason> {
         if let Some(holder) = self.running.get(job) {
             return Some(Reason::Leased { holder: holder.clone() });
         }
-        if self.lost_infos.contains_key(job) {
+        if self.of_lost_infos.contains(job) {
             return Some(Reason::LostInfo);
         }
         let is_over = self.committed.contains(job) || self.expired.contains(job) || !self.recently_active.contains(job);
@@ -107,6 +99,8 @@ pub(super) fn candidates(
         let is_dropped = object.kind == ObjectKind::Drop || dropped.contains(&(snapshot, &object.name()));
         let reason = if holds.contains(snapshot) {
             Some(Reason::Held)
+        } else if jobs.lost_infos.contains(snapshot) {
+            Some(Reason::LostInfo)
         } else if writers.is_empty() {
             (!is_dropped && stat.modified_ms >= jobs.cutoff_ms).then_some(Reason::Recent)
         } else {

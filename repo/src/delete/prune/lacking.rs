@@ -1,20 +1,29 @@
 //! Compares what the snapshots need with the listings that a prune has made anyway.
 
-use crate::delete::collector::{Collector, Scan};
+use crate::delete::collector::{Collector, Referrer, Scan};
 use crate::format::layout::{PackId, SnapshotId, SnapshotObject};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
+use crate::verdict::is_damage;
 use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Snapshots with their packs that were not listed. Without packs, a snapshot lacks some of its metadata.
 /// The listings are not atomic, so this includes snapshots that were written or dropped meanwhile.
-pub(crate) type Lacking = BTreeMap<SnapshotId, BTreeSet<PackId>>;
+type Absent = BTreeMap<SnapshotId, BTreeSet<PackId>>;
+
+/// The damage that a prune has come across.
+#[derive(Default)]
+pub(crate) struct Lacking {
+    pub(crate) snapshots: Absent,
+    /// The snapshots that the prune's problems name already.
+    pub(crate) reported: BTreeSet<SnapshotId>,
+}
 
 impl Repository {
-    pub(super) async fn lacking(&self, collector: &Collector<'_>, scan: &Scan) -> Result<Lacking> {
-        let (mut found, mut unread) = (Lacking::new(), Vec::new());
+    pub(super) async fn lacking(&self, collector: &Collector<'_>, scan: &Scan) -> Result<Absent> {
+        let (mut found, mut unread) = (Absent::new(), Vec::new());
         let Some(stored) = &collector.stored else { return Ok(found) };
         let stat = |id: &SnapshotId, name: &str| SnapshotObject::parse(name).and_then(|object| scan.stat(id, &object));
         for ((id, info), root) in &collector.roots {
@@ -34,13 +43,12 @@ impl Repository {
                     }
                     // Every prune reports a corrupt part that blocks it, and putting the part back is enough to end that.
                     Err(error)
-                        if error.kind() == ErrorKind::Corrupt && blocking.contains_key(&format!("snapshot {id}")) =>
+                        if error.kind() == ErrorKind::Corrupt
+                            && blocking.contains_key(&Referrer::Snapshot(id.clone())) =>
                     {
                         None
                     }
-                    Err(error) => {
-                        matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt).then_some((id, Vec::new()))
-                    }
+                    Err(error) => is_damage(&error).then_some((id, Vec::new())),
                 })
             }
             .boxed()

@@ -1,13 +1,15 @@
 //! PRUNE REPOSITORY: hands everything that no snapshot or running job needs to [`crate::delete::collector`].
 //!
 //! An unreferenced object is garbage once its job is known to be over: it committed, was dropped, or its lease expired.
-//! Coffer 0.1.0 takes no leases, so a job without one counts as running until it has written nothing for a week.
+//! Coffer 0.1.0 takes no leases, so a job without one counts as running until it has written nothing for a week. A snapshot
+//! that has [lost its info](DamageKind::LostInfo) is never garbage.
 
 mod archive;
 mod candidates;
 mod keys;
 mod lacking;
 pub(crate) mod preview;
+mod probes;
 mod report;
 mod stranded;
 
@@ -15,18 +17,20 @@ pub(crate) use lacking::Lacking;
 pub use report::{PruneItem, PruneReport};
 
 use crate::archive::segment::Segments;
-use crate::delete::collector::{Collector, Scan};
+use crate::delete::collector::{Collector, Referrer, Scan};
 use crate::delete::garbage::Garbage;
 use crate::delete::progress::PruneProgress;
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
-use crate::protect::lease::Remover;
+use crate::protect::lease::{FoundLease, Remover};
+use crate::read::bulk_listing::Selection;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently, unless_transient};
 use crate::repository::shelf::Source;
+use crate::verdict::{DamageKind, Depth, Folder};
 use candidates::{Jobs, Orphan, candidates};
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
 use futures::FutureExt;
-use report::{Reason, Tally};
+use report::{Problems, Reason, Tally};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -45,8 +49,9 @@ struct PrunePlan<'a> {
     /// The other segments.
     archive: Segments,
     kept: Tally,
-    /// Why snapshots that are held, or that should replace a segment, cannot be restored.
-    losses: Vec<String>,
+    problems: Problems,
+    /// The snapshots that have lost their info.
+    lost_infos: BTreeSet<SnapshotId>,
 }
 
 impl PrunePlan<'_> {
@@ -54,6 +59,7 @@ impl PrunePlan<'_> {
     async fn explain(mut self) -> Result<PruneReport> {
         self.prune_segments(true).await?;
         self.repository.prune_keys(true, &mut self.collector.clock, &mut self.kept).await?;
+        self.repository.prune_probes(&self.scan.top, true, &mut self.collector.clock, &mut self.kept).await?;
         self.collector.locked = self.repository.keep_locked(&mut self.garbage, &mut self.collector.clock).await?;
         Ok(self.report())
     }
@@ -67,11 +73,6 @@ impl PrunePlan<'_> {
             && self.collector.locked.len() == 0
             && !self.collector.kept_for_lack_of_space
         {
-            // A reader of a snapshot keeps all its folder. Without its lease, a failed job's meta there would later count as a lost info.
-            let left =
-                self.orphans.iter().filter(|one| one.is_native && !self.garbage.has_object(&one.snapshot, &one.object));
-            let left = Vec::from_iter(left.map(|one| &one.snapshot));
-            self.scan.leases.retain(|found| !left.iter().any(|id| found.writes(id)));
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
         }
         if self.archive.has_misdated {
@@ -79,8 +80,15 @@ impl PrunePlan<'_> {
         }
         self.repository.prune_markers(&self.archive, &mut self.collector.clock).boxed().await?;
         self.repository.prune_keys(false, &mut self.collector.clock, &mut self.kept).await?;
-        let lacking = self.repository.lacking(&self.collector, &self.scan).boxed().await?;
-        Ok((self.report(), lacking))
+        self.repository.prune_probes(&self.scan.top, false, &mut self.collector.clock, &mut self.kept).await?;
+        let mut snapshots = self.repository.lacking(&self.collector, &self.scan).boxed().await?;
+        snapshots.extend(self.lost_infos.iter().map(|id| (id.clone(), BTreeSet::new())));
+        let mut reported = std::mem::take(&mut self.problems.snapshots);
+        reported.extend(self.collector.unreadable.keys().filter_map(|one| match one {
+            Referrer::Snapshot(id) => Some(id.clone()),
+            Referrer::Stray(_) | Referrer::Lease(_) => None,
+        }));
+        Ok((self.report(), Lacking { snapshots, reported }))
     }
 
     async fn prune_segments(&mut self, dry_run: bool) -> Result<()> {
@@ -97,8 +105,8 @@ impl PrunePlan<'_> {
     }
 
     fn report(self) -> PruneReport {
-        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally, losses, .. } = self;
-        let (layout, problems) = (&repository.layout, [losses, collector.problems()].concat());
+        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally, problems, .. } = self;
+        let (layout, problems) = (&repository.layout, [problems.texts, collector.problems()].concat());
         for (pack, stat) in &garbage.packs {
             tally.add(layout.job_packs(&pack.prefix()), Reason::Unreferenced, stat.bytes);
         }
@@ -126,7 +134,10 @@ impl Repository {
     ) -> Result<(PruneReport, Lacking)> {
         let repository = self.lock_aware().await?;
         if dry_run {
-            Ok((repository.plan_prune(remover, Some(remover.now_ms), progress).await?.explain().await?, Lacking::new()))
+            Ok((
+                repository.plan_prune(remover, Some(remover.now_ms), progress).await?.explain().await?,
+                Lacking::default(),
+            ))
         } else {
             repository.plan_prune(remover, None, progress).await?.execute().await
         }
@@ -154,18 +165,25 @@ impl Repository {
         let jobs = Jobs::new(&collector, &scan, &packs, &orphans, now_ms);
         let (holds, mut kept) = (self.holds().await?, Tally::default());
         let complete: BTreeSet<&SnapshotId> = collector.roots.keys().map(|(id, _)| id).collect();
-        let losses = self.lost_holds(&holds, |id| complete.contains(id)).await?;
-        let expired = self.expired_segments(&archive, &scan, &packs).boxed().await?;
-        let (going, segments) = (BTreeSet::from_iter(&expired.segments), archive::batches(&archive, &expired.segments));
+        let mut problems = Problems::default();
+        for (id, problem) in self.lost_holds(&holds, |id| complete.contains(id)).await? {
+            problems.add(id, problem);
+        }
+        let lost_infos = self.confirm_lost_infos(&jobs.lost_infos, &scan, &holds, &mut problems).await?;
+        let expired = self.expired_segments(&archive, &scan, &packs, &mut problems).boxed().await?;
+        let (going, segments) = (BTreeSet::from_iter(&expired), archive::batches(&archive, &expired));
         let foreign_ends = self.foreign_ends(&archive);
-        let unlisted = self.tally_stranded(&archive, &going, &scan, &mut kept).boxed().await?;
+        problems.texts.extend(self.tally_stranded(&archive, &going, &scan, &mut kept).boxed().await?);
         archive.readable.retain(|one| !going.contains(&one.head.id));
         archive.markers.retain(|id| !going.contains(id));
         let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
         collector.mark(&scan, &mut garbage).await?;
         for (id, objects) in &scan.snapshots {
             if !objects.keys().any(|object| object.kind == ObjectKind::Info) {
-                collector.mark_folder(&scan, id, &mut garbage).await?;
+                if !collector.mark_folder(&scan, id, &mut garbage).await? && lost_infos.contains(id) {
+                    let error = Error::corrupt("it has lost its info, and a manifest part is damaged");
+                    collector.keep_for_unreadable(id, error, None, &mut garbage);
+                }
                 // Add the snapshot even if it has no garbage, so that the sweep removes a leftover guard (see
                 // `protect::guard`).
                 garbage.objects.entry(id.clone()).or_default();
@@ -186,17 +204,38 @@ impl Repository {
             foreign_ends,
             archive,
             kept,
-            losses: losses
-                .into_iter()
-                .map(|(_, problem)| problem)
-                .chain(expired.problems)
-                .chain(unlisted)
-                .chain(jobs.problems())
-                .collect(),
+            problems,
+            lost_infos,
         })
     }
 
-    /// Removes the leases that had expired in `scan` and were not renewed since.
+    /// Those of the `candidates` that have lost their info, as opposed to being committed or dropped during the scan. A stray
+    /// in the same folder may be the info under another name, and is reported instead.
+    async fn confirm_lost_infos(
+        &self,
+        candidates: &BTreeSet<SnapshotId>,
+        scan: &Scan,
+        holds: &BTreeSet<SnapshotId>,
+        problems: &mut Problems,
+    ) -> Result<BTreeSet<SnapshotId>> {
+        let unexplained = candidates.iter().filter(|id| scan.strays.iter().all(|stray| stray.name != id.label()));
+        let examine = |id: SnapshotId| {
+            async move { Ok(self.verdict(&id, Depth::Folder).await?.is(DamageKind::LostInfo).then_some(id)) }.boxed()
+        };
+        let lost =
+            BTreeSet::from_iter(concurrently(unexplained.cloned().collect(), examine).await?.into_iter().flatten());
+        for id in lost.difference(holds) {
+            let problem = format!(
+                "Snapshot {id} was kept, because it has lost its info. Put that object back, copy the snapshot from a second \
+                 repository or vault, or drop it"
+            );
+            problems.add(id.clone(), problem);
+        }
+        Ok(lost)
+    }
+
+    /// Removes the leases that had expired in `scan` and were not renewed since. That of a failed job stays as long as its meta,
+    /// which would otherwise count as a lost info. The sweep may have kept the meta for another job, or it may be newer than `scan`.
     async fn remove_expired_leases(&self, collector: &mut Collector<'_>, scan: &Scan) -> Result<()> {
         let expired: BTreeSet<&String> =
             scan.leases.iter().filter(|found| found.remaining_ms == 0).map(|found| &found.path).collect();
@@ -205,8 +244,15 @@ impl Repository {
         }
         let mut leases = collector.leases().await?;
         leases.retain(|found| found.remaining_ms == 0 && expired.contains(&found.path));
-        let paths = leases.into_iter().map(|found| found.path).collect();
-        self.delete_all(paths).await
+        let written = Vec::from_iter(leases.iter().flat_map(FoundLease::written));
+        let labels = Vec::from_iter(written.iter().map(|id| id.label().to_owned()));
+        let mut unfinished = BTreeSet::new();
+        for (id, folder) in written.into_iter().zip(self.label_folders(&labels, Selection::Scattered).await?) {
+            let names = Folder::of(id, folder?.objects.iter().map(|(object, _)| object));
+            unfinished.extend(names.may_have_lost_info().then_some(id));
+        }
+        let spent = leases.iter().filter(|found| !found.written().any(|id| unfinished.contains(id)));
+        self.delete_all(spent.map(|found| found.path.clone()).collect()).await
     }
 
     async fn orphans(&self, collector: &Collector<'_>, scan: &Scan) -> Result<Vec<Orphan>> {
@@ -235,15 +281,9 @@ impl Repository {
         let (named, mut found, mut unknown): (BTreeMap<_, _>, _, _) = (named.collect(), Vec::new(), Vec::new());
         for (snapshot, object, stat) in others {
             match named.get(&(&snapshot, object.name())).map(|jobs| BTreeSet::clone(jobs)) {
-                Some(jobs) => found.push(Orphan {
-                    snapshot,
-                    object,
-                    stat,
-                    jobs,
-                    shared: BTreeSet::new(),
-                    names: BTreeSet::new(),
-                    is_native: false,
-                }),
+                Some(jobs) => {
+                    found.push(Orphan { snapshot, object, stat, jobs, shared: BTreeSet::new(), names: BTreeSet::new() })
+                }
                 None => unknown.push((snapshot, object, stat)),
             }
         }
@@ -263,14 +303,6 @@ impl Repository {
         let evidence = if found.damaged { Default::default() } else { found.evidence };
         let used = evidence.packs.iter().map(PackId::prefix).chain(evidence.shared);
         let shared = used.filter(|job| !evidence.jobs.contains(job)).collect();
-        Ok(Some(Orphan {
-            snapshot,
-            object: found.object,
-            stat,
-            jobs: evidence.jobs,
-            shared,
-            names: evidence.names,
-            is_native: evidence.is_native,
-        }))
+        Ok(Some(Orphan { snapshot, object: found.object, stat, jobs: evidence.jobs, shared, names: evidence.names }))
     }
 }

@@ -1,7 +1,7 @@
 //! Tells which segments a prune would delete after some snapshots have expired. Writes nothing.
 
 use super::archive::batches;
-use super::report::Tally;
+use super::report::{Problems, Tally};
 use crate::delete::collector::Collector;
 use crate::format::head::CompactHead;
 use crate::format::layout::{PackPrefix, SnapshotId};
@@ -44,7 +44,8 @@ impl Repository {
             let mut scan = collector.scan().await?;
             scan.strays.extend(repository.stray_holds(&scan.top).await?);
             scan.snapshots.retain(|id, _| !expiring.contains(id));
-            let expired = repository.expired_segments(&segments, &scan, &Packs::new()).await?.segments;
+            let expired =
+                repository.expired_segments(&segments, &scan, &Packs::new(), &mut Problems::default()).await?;
             let (mut deleted, foreign_ends) = (BTreeSet::new(), repository.foreign_ends(&segments));
             for batch in &batches(&segments, &expired) {
                 let deletable = repository

@@ -1,6 +1,7 @@
 //! The report of a PRUNE: objects counted by folder and by the reason to delete or keep them.
 
-use std::collections::BTreeMap;
+use crate::format::layout::SnapshotId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// What PRUNE deleted, or would delete.
@@ -70,6 +71,20 @@ impl fmt::Display for Reason {
             Reason::LostInfo => f.write_str("the snapshot has lost its info"),
             Reason::Locked(lock) => f.write_str(lock),
         }
+    }
+}
+
+/// What the operator must know of, and the snapshots that it concerns.
+#[derive(Default)]
+pub(super) struct Problems {
+    pub(super) texts: Vec<String>,
+    pub(super) snapshots: BTreeSet<SnapshotId>,
+}
+
+impl Problems {
+    pub(super) fn add(&mut self, snapshot: SnapshotId, text: String) {
+        self.snapshots.insert(snapshot);
+        self.texts.push(text);
     }
 }
 

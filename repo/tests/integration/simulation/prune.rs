@@ -121,6 +121,9 @@ fn leftovers_without_a_lease_stay_for_a_week_after_the_last_write() {
     let job = fixture.job(None);
     for _ in 0..2 {
         complete(job.upload(&fixture.client, BaseIndex::default())).unwrap();
+        // With its meta, it would have lost its info.
+        let meta = fixture.path(&job, "__meta_");
+        fixture.client.bucket().remove(&meta);
         fixture.advance(6 * DAY_MS);
         let before = fixture.client.paths();
         let report = fixture.prune();

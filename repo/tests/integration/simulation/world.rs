@@ -516,6 +516,16 @@ impl World {
                 repository.expire_snapshot(&id, &remover, &|| Ok(())).await?;
             }
         }
-        repository.prune(&remover, false).await.map(drop)
+        // A job that dies without a lease, between its meta and its info, looks like a lost info. PRUNE reports that, and the
+        // operator drops it. A job lacks its lease only on full storage, or after a pause that has outlasted it.
+        let may_lack_lease = self.fills_up.get() || self.events.borrow().get(&Event::LeaseExpired) > Some(&0);
+        if !repository.prune(&remover, false).await?.problems.is_empty() && may_lack_lease {
+            for entry in repository.snapshots().await? {
+                repository
+                    .drop_snapshot(&SnapshotId::new(&entry.label, &entry.timestamp)?, &remover, &|| Ok(()))
+                    .await?;
+            }
+        }
+        Ok(())
     }
 }

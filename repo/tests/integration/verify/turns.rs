@@ -90,3 +90,27 @@ async fn a_pass_does_not_verify_a_snapshot_whose_manifest_one_of_its_jobs_could_
         assert_eq!((health(&repository, "s0").await.verified_ms, health(&repository, "s1").await.verified_ms), (10, 0));
     }
 }
+
+#[tokio::test]
+async fn an_inherited_snapshot_counts_as_read_only_by_a_pass_that_has_covered_it_from_its_start() {
+    let fixture = Fixture::new(false).await;
+    let repository = with_verified(&fixture, "s0").await;
+    let scope = Scope::Schedule { id: "new".to_owned(), label_prefix: "s".to_owned() };
+    let (half, mut verified) = (u64::MAX / 2, Vec::new());
+    // The schedule adopts s0 in the middle of the pass that has begun at the time 100.
+    for (checked_ms, (first, last), ends_pass_of, adopted) in [
+        (100, (0, half), None, "s1"),
+        (200, (half + 1, u64::MAX), Some(100), "s0"),
+        (300, (0, half), None, "s0"),
+        (400, (half + 1, u64::MAX), Some(300), "s0"),
+    ] {
+        let request = Request { scope: scope.clone(), selection: Selection::Range { first, last }, ..everything() };
+        let pass = ends_pass_of.map(|since_ms| Verified { since_ms, committed_ms: u64::MAX });
+        let inherited = |one: &coffer_repo::SnapshotSummary| ["s1", adopted].contains(&one.id.label());
+        let inventory = repository.inventory_of_schedule(&request, 0, pass, &inherited).await.unwrap();
+        let stamp = Some(Stamp { checked_ms, verified: pass });
+        let report = repository.conclude(&inventory, [].into(), &repository, stamp).await.unwrap();
+        verified.push((report.snapshots, health(&repository, "s0").await.verified_ms));
+    }
+    assert_eq!(verified, [(1, 7), (2, 7), (2, 7), (2, 300)]);
+}

@@ -5,7 +5,8 @@ use super::request::{Archived, RestoreRequest, no_info, unreadable};
 use super::select::{Selected, SelectedView};
 use super::{select, sizes};
 use crate::context::Context;
-use crate::repository::findings::{Findings, damage_in};
+use crate::damage::shown_by;
+use crate::repository::findings::Findings;
 use crate::repository::wrong_rows;
 use coffer_fe_cluster::repositories::{numbered, within};
 use coffer_fe_cluster::timeouts::Timeouts;
@@ -92,7 +93,7 @@ pub(crate) async fn load_from<'a>(
     } else {
         sizes::list(&open, &info, &selected, timeout).await
     };
-    if let Some(damage) = damage_in(&open, snapshot, listing.as_ref().err()).await? {
+    if let Some(damage) = shown_by(&open, snapshot, listing.as_ref().err()).await? {
         match archive {
             None => findings.add_damaged_snapshot(snapshot, damage),
             // The cause is either a record of the archive, or a manifest of the snapshot that the archive continues.
@@ -138,7 +139,7 @@ fn check_source(info: &SnapshotInfo, label: &str, source: Option<&str>) -> Resul
 async fn damaged_manifest(open: &coffer_repo::Repository, snapshot: &SnapshotId) -> Result<Option<Error>> {
     for part in within("the repository", open.read_info(snapshot)).await?.manifests {
         match within("the repository", Box::pin(sizes::read_part(open, snapshot, &part.name))).await {
-            Err(error) if damage_in(open, snapshot, Some(&error)).await?.is_some() => return Ok(Some(error)),
+            Err(error) if shown_by(open, snapshot, Some(&error)).await?.is_some() => return Ok(Some(error)),
             read => drop(read?),
         }
     }

@@ -4,7 +4,7 @@ use super::load::{Loaded, load};
 use super::prepare;
 use super::request::RestoreRequest;
 use crate::context::Context;
-use coffer_fe_cluster::repositories::within;
+use crate::damage;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::error::number::DATABASE_EXISTS;
@@ -12,7 +12,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_raft::preparatory;
 use coffer_proto::ids::{DbId, JobId};
-use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
+use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::time::now_ms;
 
 #[derive(Debug, Default)]
@@ -68,7 +68,9 @@ pub(crate) async fn record(context: &Context, loaded: Loaded<'_>) -> Result<Reco
             Err(error) if is_recovery && error.number() == DATABASE_EXISTS => {
                 let database = context.meta.view(|state| state.database(name).cloned())?;
                 if database.tables.len() + database.views.len() > 0 {
-                    return Err(Error::conflict("it was created meanwhile, with a table or view"));
+                    return Err(Error::conflict(
+                        "another statement created this database during the recovery, and it is no longer empty; drop or rename it, and repeat the recovery",
+                    ));
                 }
                 database.id
             }
@@ -92,12 +94,7 @@ async fn cancel_if_snapshot_dropped(
     job: JobId,
 ) -> Result<()> {
     let (label, timestamp) = (snapshot.label(), snapshot.timestamp());
-    let Ok(found) = within("the repository", open.snapshots_of(label)).await else { return Ok(()) };
-    if found.iter().any(|entry| entry.timestamp == timestamp && entry.status != SnapshotStatus::Incomplete) {
-        return Ok(());
-    }
-    // An unmounted repository also lists no snapshots, so do not cancel unless the repository is there.
-    if within("the repository", open.check_there()).await.is_err() {
+    if !damage::presence(open, snapshot).await.is_ok_and(|verdict| verdict.is_removed()) {
         return Ok(());
     }
     let gone = Error::conflict(format!("snapshot '{label}' of {timestamp} was dropped while its restore began"));

@@ -5,13 +5,13 @@
 //! to reject a restore on them.
 
 use super::select::Selected;
-use crate::repository::findings::is_damage;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1::Disk;
+use coffer_repo::verdict::is_damage;
 use coffer_repo::{Repository, SnapshotId, SnapshotInfo, TabletRecord, Totals};
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashMap, HashSet};

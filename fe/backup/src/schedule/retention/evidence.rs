@@ -9,6 +9,7 @@ use super::series::{self, Candidate, Integrity};
 use super::suspects::{self, Suspects};
 use crate::backup::{row_counts, tally};
 use crate::context::Context;
+use crate::damage::InArchive;
 use crate::dating::Dating;
 use crate::repository::points::READ_TIMEOUT;
 use crate::repository::prune_advice::promise_ms;
@@ -20,6 +21,7 @@ use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
 use coffer_fe_meta::catalog::verify::UnrecordedDamage;
 use coffer_repo::points::{AgedSegment, Archives};
+use coffer_repo::verdict::Depth;
 use coffer_repo::verify::{Finding, QuickChecks};
 use coffer_repo::view::Infos;
 use coffer_repo::{Listed, PackPrefix, Repository, SnapshotId, Tally};
@@ -165,18 +167,11 @@ impl<'a> Evidence<'a> {
 
     /// The segments that may be damaged. `None` if the cluster knows of damage, but not where it is.
     async fn doubtful_segments(&self) -> Result<Option<&BTreeSet<PackPrefix>>> {
-        let (state, repository) = (self.destination.state, self.destination.repository()?.id);
-        let unrecorded = state.unrecorded_damage.get(&repository);
-        if unrecorded
-            .into_iter()
-            .flatten()
-            .any(|one| one.pack.is_none() && one.labels.is_empty() && !one.timestamp.is_empty())
-        {
+        let known = InArchive::of(self.destination.state, self.destination.repository()?.id);
+        if known == InArchive::Anywhere {
             return Ok(None);
         }
-        let listing = async || match unrecorded.is_some()
-            || state.repository_health.get(&repository).is_some_and(|health| health.damaged_snapshots > 0)
-        {
+        let listing = async || match known == InArchive::Listed {
             true => within_more(REPOSITORY, READ_TIMEOUT, self.open.doubtful_segments(self.archives().await?)).await,
             false => Ok(BTreeSet::new()),
         };
@@ -185,8 +180,9 @@ impl<'a> Evidence<'a> {
 
     /// Whether a snapshot's info, meta and manifests are readable, and its packs are there. If not, the damage is noted.
     async fn has_files(&self, id: &SnapshotId) -> Result<bool> {
-        Ok(within_more(REPOSITORY, CHECK_TIMEOUT, self.checks().await?.has_files(id, &self.infos)).await?
-            || self.is_usable(id).boxed().await?)
+        let examining = self.checks().await?.examine(id, Depth::Objects, &self.infos);
+        let verdict = within_more(REPOSITORY, CHECK_TIMEOUT, examining).await;
+        self.unless_refused(id, verdict.map(|verdict| verdict.is_reliable()))
     }
 
     async fn checks(&self) -> Result<&QuickChecks> {
@@ -272,16 +268,19 @@ impl<'a> Evidence<'a> {
         Ok(true)
     }
 
-    /// False if the snapshot is damaged, or the storage refuses to deliver a part of it.
     async fn is_usable(&self, id: &SnapshotId) -> Result<bool> {
-        match self.check(id).await {
-            Err(error) if error.kind().is_transient() => Err(error),
-            Err(error) => {
+        self.unless_refused(id, self.check(id).await.map(|damage| damage.is_none()))
+    }
+
+    /// A snapshot of which the storage refuses to deliver a part has failed its check.
+    fn unless_refused(&self, id: &SnapshotId, has_passed: Result<bool>) -> Result<bool> {
+        match has_passed {
+            Err(error) if !error.kind().is_transient() => {
                 self.refusal
                     .get_or_init(|| error.while_doing(&format!("check snapshot {id}, so an older one was kept")));
                 Ok(false)
             }
-            Ok(damage) => Ok(damage.is_none()),
+            has_passed => has_passed,
         }
     }
 
@@ -358,14 +357,8 @@ impl<'a> Evidence<'a> {
                     continue 'plan;
                 }
             }
-            // The newest snapshot is checked anyway, and has the same files as those since the last change.
-            let unchanged = series
-                .iter()
-                .take_while(|one| one.unchanged_bytes.is_some() && one.unchanged_bytes == newest.unchanged_bytes)
-                .count();
-            let mut changed = successors;
-            changed.retain(|id| !series[..unchanged].iter().any(|one| one.id == *id));
-            for id in bases.new.iter().chain(&changed) {
+            // A successor is checked even if nothing was uploaded since. A DELETE or a changed view uploads nothing either.
+            for id in bases.new.iter().chain(&successors) {
                 let is_sound = match bases.new.contains(id) {
                     true => !checked.insert(id.clone()) || self.is_usable(id).boxed().await?,
                     false => checked.contains(id) || self.has_files(id).boxed().await?,

@@ -6,8 +6,9 @@ use super::plan::Plan;
 use super::promise::lingering;
 use super::series::Candidate;
 use crate::context::Context;
+use crate::damage;
 use crate::log::Deletion;
-use crate::repository::{findings, removal};
+use crate::repository::removal;
 use crate::schedule::destination::{Destination, Report, Role};
 use crate::schedule::ownership;
 use coffer_fe_cluster::repositories::{numbered, within_more};
@@ -68,11 +69,11 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     let record = destination.repository()?;
     let registration = context.state_of(record.id).register_expiry(&destination.schedule.id);
     let newest = destination.newest().into_iter().map(|(_, backup)| &backup.label).collect();
-    findings::recheck_packs(context, record, &newest).boxed().await?;
+    damage::recheck_packs(context, record, &newest).boxed().await?;
     let evidence = Evidence::list(context, destination).await?;
     let plans = evidence.plans(context, destination.newest()).await?;
     plans.iter().flat_map(|plan| &plan.problem).for_each(|problem| report.add(problem));
-    findings::note_damage(context, record.id, evidence.damage()).await?;
+    damage::remember(context, record.id, evidence.damage()).await?;
     for marks in evidence.marks.get().into_iter().flatten() {
         marks.remember(context).await?;
     }

@@ -34,8 +34,6 @@ pub struct Candidate {
     pub(super) is_guest: bool,
     /// `None` if unknown. A listing cannot tell whether DELETEs left any rows, so a pass checks before it deletes.
     pub(crate) has_rows: Option<bool>,
-    /// The size of its files, if its backup uploaded none.
-    pub(super) unchanged_bytes: Option<u64>,
     pub(super) lost: LostPartitions,
 }
 
@@ -117,7 +115,6 @@ fn candidate(
     let is_all_deleted = ledger.is_some_and(|ledger| ledger.is_all_deleted(label));
     Candidate {
         id: summary.id.clone(),
-        unchanged_bytes: (summary.new_bytes == 0).then_some(summary.reused_bytes),
         database: summary.database.clone(),
         own_database: (summary.cluster_id == state.cluster_id).then_some(DbId(summary.database_id)),
         role,

@@ -117,6 +117,7 @@ fn every_way_to_fail_has_its_cause_and_is_not_ok() {
             newest: Some(newest.clone()),
             gone: Vec::new(),
             lost_globals: &BTreeSet::new(),
+            recorded: &BTreeMap::new(),
             faults,
             now_ms: newest.backup.finished_ms,
         };
@@ -169,6 +170,7 @@ fn a_snapshot_limits_the_loss_only_if_it_is_intact_and_in_the_past() {
             newest: Some(newest),
             gone: Vec::new(),
             lost_globals,
+            recorded: &BTreeMap::new(),
             faults,
             now_ms: 3 * HOUR,
         };
@@ -204,6 +206,7 @@ fn a_good_newest_backup_hides_no_other_trouble() {
             newest: newest.cloned(),
             gone: gone.to_vec(),
             lost_globals: &BTreeSet::new(),
+            recorded: &BTreeMap::new(),
             faults: &BTreeMap::new(),
             now_ms: 0,
         };

@@ -1,4 +1,4 @@
-//! Decides how a job changes the cluster's list of [`UnrecordedDamage`]. Pure.
+//! The entries of the cluster's list of [`UnrecordedDamage`], and how jobs change that list. No I/O.
 
 use coffer_fe_meta::catalog::job_condition::ConditionChange;
 use coffer_fe_meta::catalog::verify::{DamagedObject, UnrecordedDamage, VerifyJob, VerifyResult, VerifyTarget};
@@ -12,6 +12,7 @@ use coffer_repo::layout::timestamp_text;
 use coffer_repo::{PackId, SnapshotId};
 use coffer_stdx::Error;
 use coffer_stdx::error::{Damaged, Reason};
+use coffer_stdx::time::now_ms;
 
 /// The object that made a restore fail, decoded from the job's error.
 enum DamagedPart {
@@ -32,11 +33,61 @@ impl DamagedPart {
     }
 }
 
-/// `None` for a READ ONLY repository, where no verification could ever record the damage.
-fn change(state: &State, job: JobId, found: Vec<UnrecordedDamage>, recorded: Vec<UnrecordedDamage>) -> Option<Command> {
-    let is_writable = !state.repositories.get(&state.job(job)?.repository())?.read_only;
-    (is_writable && state.rules >= feature_version::UNATTENDED && found.len() + recorded.len() > 0)
-        .then_some(Command::JobCondition { job, change: ConditionChange::Damage { found, recorded } })
+/// What an entry says about where the damage is.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Location {
+    Pack,
+    /// In the metadata of the snapshots that it names.
+    Snapshots,
+    /// The repository records where. The entry only makes health report it.
+    Recorded,
+    Unknown,
+}
+
+impl Location {
+    pub(super) fn of(entry: &UnrecordedDamage) -> Location {
+        match entry {
+            UnrecordedDamage { pack: Some(_), .. } => Location::Pack,
+            UnrecordedDamage { timestamp, .. } if timestamp.is_empty() => Location::Recorded,
+            UnrecordedDamage { labels, .. } if labels.is_empty() => Location::Unknown,
+            _ => Location::Snapshots,
+        }
+    }
+}
+
+/// An entry with [`Location::Recorded`] or [`Location::Unknown`].
+pub(super) fn without_location(is_recorded: bool) -> UnrecordedDamage {
+    let timestamp = if is_recorded { String::new() } else { timestamp_text(now_ms()) };
+    UnrecordedDamage { pack: None, labels: Vec::new(), timestamp }
+}
+
+pub(crate) fn of_snapshot(id: &SnapshotId) -> UnrecordedDamage {
+    UnrecordedDamage { pack: None, labels: vec![id.label().to_owned()], timestamp: id.timestamp().to_owned() }
+}
+
+/// The entries for the damage in a result that the repository does not record.
+pub(crate) fn of_result(layout: &Layout, result: &VerifyResult) -> Vec<UnrecordedDamage> {
+    let entry = |object: &DamagedObject| UnrecordedDamage {
+        pack: layout.parse_pack(&object.object).map(|pack| pack.to_string()),
+        labels: object.snapshots.clone(),
+        timestamp: timestamp_text(now_ms()),
+    };
+    result.damage.iter().map(entry).collect()
+}
+
+/// The command that adds the `found` entries and removes the `rechecked` ones, if it is needed and the cluster knows it.
+pub(crate) fn change(
+    state: &State,
+    job: JobId,
+    found: Vec<UnrecordedDamage>,
+    rechecked: Vec<UnrecordedDamage>,
+) -> Option<Command> {
+    let needed = match state.repositories.get(&state.job(job)?.repository())?.read_only {
+        true => feature_version::READ_ONLY_DAMAGE,
+        false => feature_version::UNATTENDED,
+    };
+    (state.rules >= needed && found.len() + rechecked.len() > 0)
+        .then_some(Command::JobCondition { job, change: ConditionChange::Damage { found, recorded: rechecked } })
 }
 
 /// What to record before a job fails with `error`.
@@ -63,42 +114,19 @@ fn found_by(error: &Error, label: &str, timestamp: &str, reads_archive: bool) ->
 
 /// What to record after a backup could not read the manifests of these bases.
 pub(crate) fn of_bases<'a>(state: &State, id: JobId, bases: impl Iterator<Item = &'a SnapshotId>) -> Option<Command> {
-    let entry = |base: &SnapshotId| UnrecordedDamage {
-        pack: None,
-        labels: vec![base.label().to_owned()],
-        timestamp: base.timestamp().to_owned(),
-    };
-    change(state, id, bases.map(entry).collect(), Vec::new())
+    change(state, id, bases.map(of_snapshot).collect(), Vec::new())
 }
 
-/// What to record after a verification could not store its result.
-pub(crate) fn of_unstored(
-    state: &State,
-    id: JobId,
-    layout: &Layout,
-    result: &VerifyResult,
-    now_ms: u64,
-) -> Option<Command> {
-    let entry = |object: &DamagedObject| UnrecordedDamage {
-        pack: layout.parse_pack(&object.object).map(|pack| pack.to_string()),
-        labels: object.snapshots.clone(),
-        timestamp: timestamp_text(now_ms),
+/// The entries that this verification, concluding now, replaces with its own result. It reads every remembered pack, but other
+/// objects only within its scope. In a READ ONLY repository, the result has only the damage within that scope.
+pub(crate) fn rechecked_by(state: &State, job: &VerifyJob, is_read_only: bool) -> Vec<UnrecordedDamage> {
+    let is_rechecked = |known: &&UnrecordedDamage| match Location::of(known) {
+        _ if job.spec.target == VerifyTarget::Repository => true,
+        Location::Recorded => true,
+        Location::Pack => !is_read_only || known.labels.iter().any(|label| label == job.label()),
+        Location::Snapshots | Location::Unknown => known.labels == [job.label()],
     };
-    change(state, id, result.damage.iter().map(entry).collect(), Vec::new())
-}
-
-/// What to record if this verification, concluding now, stores its result. It rechecks every listed pack, but other
-/// objects only within its scope.
-pub(crate) fn of_stored(state: &State, job: &VerifyJob) -> Option<Command> {
-    let is_rechecked = |known: &&UnrecordedDamage| {
-        // Without a timestamp, the repository has recorded the damage, and every verification counts it.
-        known.timestamp.is_empty()
-            || known.pack.is_some()
-            || job.spec.target == VerifyTarget::Repository
-            || known.labels == [job.label()]
-    };
-    let known = state.unrecorded_damage.get(&job.spec.repository)?;
-    change(state, job.id, Vec::new(), known.iter().filter(is_rechecked).cloned().collect())
+    state.unrecorded_damage.get(&job.spec.repository).into_iter().flatten().filter(is_rechecked).cloned().collect()
 }
 
 #[cfg(test)]
