@@ -169,6 +169,60 @@ async fn a_run_killed_at_any_write_loses_nothing_and_the_next_one_finishes() {
 }
 
 #[tokio::test]
+async fn an_expiry_killed_at_any_write_is_finished_and_a_wanted_snapshot_is_stored_again() {
+    let (original, storage) = (generate("doris-3", TINY).await, in_memory(&Files::new()).await);
+    let safe = new_vault(&storage).await;
+    vault(&in_memory(&original).await, &safe, &options(None, false)).await.unwrap();
+    let (both, mut half_dropped) = (files(&*storage).await, 0);
+    for writes in 0.. {
+        let (source, storage) = (in_memory(&original).await, in_memory(&both).await);
+        let left = Arc::new(AtomicI64::new(writes));
+        let doomed = safe.through(dying(&storage, &left)).unwrap();
+        vault(&source, &doomed, &options(Some(1), false)).await.ok();
+        if left.load(Ordering::SeqCst) >= 0 {
+            break;
+        }
+        let (safe, remains) =
+            (safe.through(Arc::clone(&storage)).unwrap(), of_label(&files(&*storage).await, "snap_1"));
+        if has_info(&remains) && remains.keys().any(|path| path.contains("/__drop_")) {
+            half_dropped += 1;
+            let refusal = restore(&safe, "snap_1", &in_memory(&Files::new()).await).await.err().unwrap();
+            assert!(refusal.message().contains("finishes the drop"), "{refusal}");
+            let dry = vault(&source, &safe, &Options { dry_run: true, ..options(None, true) }).await.unwrap();
+            assert_eq!(dry.json["snapshots"][0]["action"], "stored", "{}", dry.text);
+            assert_eq!(of_label(&files(&*storage).await, "snap_1"), remains);
+        }
+        let again = vault(&source, &safe, &options(None, true)).await.unwrap();
+        assert_eq!(again.verdict, Verdict::Done, "{writes}: {}", again.text);
+        assert_eq!(of_label(&files(&*source).await, "snap_1"), Files::new(), "{writes}: {}", again.text);
+        assert_eq!(restored(&safe, "snap_1").await, of_label(&original, "snap_1"), "{writes}");
+        assert!(!files(&*storage).await.keys().any(|path| path.contains("/__drop_")), "{writes}");
+    }
+    assert!(half_dropped > 0);
+}
+
+#[tokio::test]
+async fn a_half_dropped_snapshot_replaces_no_older_one_even_while_its_drop_cannot_be_finished() {
+    let (original, storage) = (generate("doris-3", TINY).await, in_memory(&Files::new()).await);
+    let safe = new_vault(&storage).await;
+    vault(&in_memory(&original).await, &safe, &options(None, false)).await.unwrap();
+    let is_newer_info = |call: &Call<'_>| call.operation == "delete" && call.path.contains("/__ss_snap_2/__info_");
+    let refusing =
+        Faulty::new(Arc::clone(&storage), move |call: &Call<'_>| is_newer_info(call).then(|| Error::denied("no")));
+    let refusing = safe.through(Arc::new(refusing)).unwrap();
+    let newer = Catalog::read(&safe).await.unwrap().stored.pop().unwrap().id;
+    refusing.expire_snapshot(&newer, &Remover::default(), &|| Ok(())).await.unwrap_err();
+
+    let source =
+        in_memory(&original.clone().into_iter().filter(|(path, _)| !path.contains("/__ss_snap_2/")).collect()).await;
+    let stuck = vault(&source, &refusing, &options(Some(1), false)).await.unwrap();
+    assert!(stuck.verdict != Verdict::Done && stuck.text.contains("cannot be finished"), "{}", stuck.text);
+    assert_eq!(vault(&source, &safe, &options(Some(1), false)).await.unwrap().verdict, Verdict::Done);
+    assert_eq!(safe.labels().await.unwrap(), ["snap_1"]);
+    assert_eq!(restored(&safe, "snap_1").await, of_label(&original, "snap_1"));
+}
+
+#[tokio::test]
 async fn a_deletion_that_the_storage_refuses_halfway_is_reported() {
     let (source, safe) =
         (in_memory(&generate("doris-3", TINY).await).await, new_vault(&in_memory(&Files::new()).await).await);

@@ -13,6 +13,8 @@ use coffer_repo::log::Note;
 use coffer_stdx::{ErrorKind, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
+const NO_COPY: &str = "its copy in the vault is damaged or gone; the next run tries again";
+
 impl Run<'_> {
     pub(super) async fn clean_source(&mut self, min_age_ms: u64) -> Result<()> {
         self.awaited.extend(self.items.iter().filter_map(|item| item.copy));
@@ -183,7 +185,7 @@ impl Run<'_> {
     /// The label's files if the copy has all of them intact, or else why they must stay.
     async fn held_files(&mut self, head: &Head, copy: usize) -> Result<Result<Listing, &'static str>> {
         if !self.check_copy(copy, Packs::All).await? {
-            return Ok(Err("its copy in the vault is damaged or gone; the next run tries again"));
+            return Ok(Err(NO_COPY));
         }
         let (stored, reader) = (&self.catalog.stored[copy], &self.source.reader);
         reader.meter.begin(format!("deleting {}", head.label), None);
@@ -192,6 +194,6 @@ impl Run<'_> {
         if has_info != head.info.is_some() || !holds(self.vault, stored, reader, &listing).await? {
             return Ok(Err("it has files that the vault does not hold"));
         }
-        self.vault.check_not_dropped(&stored.id).await.map(|()| Ok(listing))
+        Ok(stored.is_present(self.vault).await?.then_some(listing).ok_or(NO_COPY))
     }
 }

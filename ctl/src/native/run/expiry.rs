@@ -1,15 +1,56 @@
-//! The last step of a run: expires snapshots in the vault, and frees their space and that of failed attempts.
+//! Expires snapshots in the vault, finishes interrupted drops, and frees their space and that of failed attempts.
 
 use super::report::{Action, Fate};
 use super::state::Run;
 use super::succession::{Older, Successors};
 use crate::native::retention::{self, Decision};
-use crate::native::vault::{Packs, Stored, common_blobs};
+use crate::native::vault::{Catalog, Packs, Stored, common_blobs, markers};
 use coffer_repo::log::Note;
 use coffer_stdx::{ErrorKind, Result};
 use std::collections::BTreeSet;
 
 impl Run<'_> {
+    /// Finishes the drops that were interrupted, so that a backup which is wanted again is stored under its own label.
+    /// It replaces the catalog, and so must precede every step that remembers a position in it.
+    pub(super) async fn finish_drops(&mut self) -> Result<()> {
+        let blocks_label = self.source.heads.iter().any(|head| self.catalog.unpruned.contains(&head.label));
+        if self.catalog.half_dropped.is_empty() && !blocks_label {
+            return Ok(());
+        }
+        let may_delete = !self.markers.contains(markers::UNCONFIRMED) && self.vault.lock_refusal().is_none();
+        for Stored { id, is_held, .. } in self.catalog.half_dropped.clone() {
+            let subject = format!("the drop of snapshot {} was interrupted", id.label());
+            if self.options.dry_run || !may_delete {
+                self.report.warn(format!(
+                    "{subject}, so it does not count as stored. A run that may delete finishes the drop"
+                ));
+                continue;
+            }
+            match self.vault.expire_snapshot(&id, &self.remover(), &|| Ok(())).await {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(_) if is_held => self.report.fail(format!(
+                    "{subject}, and its hold keeps this run from finishing that. It does not count as stored; release it \
+                     with `cofferctl repository hold --release`"
+                )),
+                Err(error) if error.kind() == ErrorKind::Conflict => {
+                    self.report.warn(format!("{subject}, and cannot be finished yet: {error}. The next run tries again"));
+                }
+                Err(error) => self.report.fail(format!("{subject}, and cannot be finished: {error}. The next run tries again")),
+                Ok(()) => {
+                    self.report.warn(format!("{subject}; this run has finished it"));
+                    self.log(Note::new("EXPIRE", id.label(), "Interrupted drop finished by cofferctl native vault".to_owned())).await;
+                    self.catalog.has_leftovers = true;
+                }
+            }
+        }
+        if may_delete && !self.options.dry_run {
+            // A failure must not keep new backups out of the vault. The prune at the end of the run reports it.
+            self.prune().await.ok();
+            self.catalog = Catalog::read(self.vault).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn expire(&mut self) -> Result<()> {
         let all = self.stored_series();
         let own = || all.values().flatten().map(|at| &self.catalog.stored[*at]);
@@ -106,8 +147,9 @@ impl Run<'_> {
         if self.catalog.has_leftovers || !self.ended_leases.is_empty() || self.vault.has_expired_lease().await? {
             self.source.reader.meter.begin("pruning".to_owned(), None);
             let pruned = self.vault.prune(&self.remover(), false).await?;
-            self.report.freed_bytes = pruned.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
-            self.report.warnings.extend(pruned.problems);
+            self.report.freed_bytes +=
+                pruned.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum::<u64>();
+            pruned.problems.into_iter().for_each(|problem| self.report.warn(problem));
         }
         Ok(())
     }

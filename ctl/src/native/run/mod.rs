@@ -1,4 +1,5 @@
-//! `native vault`: stores what is new, reads back a share of the vault, then deletes in the source, then expires in the vault.
+//! `native vault`: finishes interrupted drops, stores what is new, reads back a share of the vault, then deletes in the
+//! source, then expires in the vault.
 //!
 //! Modules, bottom to top: `report` | `state` | `freshness`, `succession`, `upkeep` | `storing`, `cleanup`, `expiry`.
 
@@ -61,6 +62,7 @@ pub(super) async fn run(source: &Source, vault: &Repository, options: &Options) 
             "the vault had no native snapshot before this run; if that is a surprise, check that it is mounted";
         run.report.warn(warning.to_owned());
     }
+    run.finish_drops().await?;
     options.declared.apply(&mut run.catalog);
     run.check_newest_copies().await?;
     run.repair_or_report(0).await;

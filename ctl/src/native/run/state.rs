@@ -8,7 +8,7 @@ use crate::native::source::{Head, Source};
 use crate::native::vault::{Catalog, Declarations, Packs, ReadBack};
 use coffer_repo::log::Note;
 use coffer_repo::{Remover, Repository};
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
@@ -83,11 +83,10 @@ impl Run<'_> {
         if self.options.dry_run {
             return Ok(stored.damage.is_none());
         }
-        match self.read_back.check(stored, packs).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => stored.is_dropped = true,
-            checked => checked?,
-        }
-        Ok(stored.is_intact())
+        let checked = self.read_back.check(stored, packs).await;
+        // A concurrent drop may have made the check fail.
+        stored.is_dropped |= !stored.is_present(self.vault).await?;
+        if stored.is_dropped { Ok(false) } else { checked.map(|()| stored.is_intact()) }
     }
 
     /// The positions in the catalog of this source's snapshots, by database.

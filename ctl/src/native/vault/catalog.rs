@@ -6,7 +6,8 @@ use crate::native::format::layout;
 use crate::native::retention::{Candidate, Extent};
 use crate::native::source::{Footers, Head, Source};
 use crate::repository::backups::{SUFFIX_DIGITS, suffixed_label_start};
-use coffer_repo::verify::{Depth, Report, Request, Scope, Selection};
+use coffer_repo::verdict::{DamageKind, Depth, Verdict};
+use coffer_repo::verify::Report;
 use coffer_repo::{
     Checksum, Content, FileRecord, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, TabletRecord,
 };
@@ -125,6 +126,11 @@ impl Stored {
         }
     }
 
+    /// Whether it still has its info, and no drop has begun.
+    pub(crate) async fn is_present(&self, vault: &Repository) -> Result<bool> {
+        Ok(vault.verdict(&self.id, Depth::Folder).await? == Verdict::Whole)
+    }
+
     /// The records of one manifest part, which can be trusted only once all are read. A missing part is `Corrupt`.
     pub(crate) async fn records(&self, vault: &Repository, part: &str) -> Result<Vec<TabletRecord>> {
         let (mut reader, mut records) = (vault.manifest(&self.id, part).await.map_err(missing_as_damage)?, Vec::new());
@@ -167,15 +173,6 @@ impl Stored {
     }
 }
 
-/// Whether an incomplete snapshot was once complete, as opposed to being written or dropped.
-async fn has_lost_info(vault: &Repository, one: &Listed) -> Result<bool> {
-    let scope = Scope::Label { label: one.entry.label.clone(), timestamp: Some(one.entry.timestamp.clone()) };
-    match Box::pin(vault.verify(&Request { scope, depth: Depth::Quick, selection: Selection::All }, &())).await {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        report => Ok(report?.findings.iter().any(|found| found.object.contains("/__info_"))),
-    }
-}
-
 pub(crate) fn missing_as_damage(error: Error) -> Error {
     if error.kind() == ErrorKind::NotFound { Error::corrupt(error.message()) } else { error }
 }
@@ -183,6 +180,10 @@ pub(crate) fn missing_as_damage(error: Error) -> Error {
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     pub(crate) stored: Vec<Stored>,
+    /// The snapshots that still have their info, although a drop has begun. They are not in `stored`.
+    pub(crate) half_dropped: Vec<Stored>,
+    /// The labels in which a drop has left its marker. The marker would also apply to a new copy of the same backup.
+    pub(crate) unpruned: BTreeSet<String>,
     /// The labels of all committed snapshots, Coffer's own too.
     labels: BTreeSet<String>,
     /// Whether an interrupted run has left objects behind.
@@ -211,22 +212,41 @@ impl Catalog {
         for one in listed {
             self.unreadable_holds.extend((one.held && one.summary.is_none()).then(|| one.entry.timestamp.clone()));
             match one.entry.status {
-                SnapshotStatus::Incomplete if has_lost_info(vault, one).await? => {
-                    // A new copy gets another label, so that dropping the remains leaves it alone.
-                    self.labels.insert(one.entry.label.clone());
-                    self.unreadable.push(format!(
-                        "{}: its info is missing. Repair it from a second vault, or drop it",
-                        one.entry.label
-                    ));
-                }
-                SnapshotStatus::Incomplete => self.has_leftovers = true,
+                SnapshotStatus::Incomplete => self.add_incomplete(vault, one).await?,
                 SnapshotStatus::Complete | SnapshotStatus::Contested => _ = self.labels.insert(one.entry.label.clone()),
             }
             self.unreadable.extend(one.damage.as_ref().map(|error| format!("{}: {error}", one.entry.label)));
         }
-        let mut reads = stream::iter(listed).map(|one| Stored::read(vault, one)).buffered(CONCURRENT_READS);
-        while let Some(stored) = reads.try_next().await? {
-            self.stored.extend(stored);
+        let read = async |one| -> Result<_> {
+            let Some(stored) = Stored::read(vault, one).await? else { return Ok(None) };
+            Ok(Some((vault.verdict(&stored.id, Depth::Folder).await?, stored)))
+        };
+        let mut reads = stream::iter(listed).map(read).buffered(CONCURRENT_READS);
+        while let Some(found) = reads.try_next().await? {
+            match found {
+                Some((Verdict::Whole, stored)) => self.stored.push(stored),
+                Some((Verdict::BeingDropped { .. }, stored)) => self.half_dropped.push(stored),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a snapshot that is listed without an info.
+    async fn add_incomplete(&mut self, vault: &Repository, listed: &Listed) -> Result<()> {
+        let label = &listed.entry.label;
+        match vault.verdict(&SnapshotId::new(label, &listed.entry.timestamp)?, Depth::Folder).await? {
+            verdict if verdict.is(DamageKind::LostInfo) => {
+                // A new copy gets another label, so that dropping the remains leaves it alone.
+                self.labels.insert(label.clone());
+                self.unreadable
+                    .push(format!("{label}: its info is missing. Repair it from a second vault, or drop it"));
+            }
+            Verdict::BeingDropped { .. } => {
+                self.unpruned.insert(label.clone());
+                self.has_leftovers = true;
+            }
+            _ => self.has_leftovers = true,
         }
         Ok(())
     }
@@ -250,7 +270,8 @@ impl Catalog {
 
     /// A hold on one copy covers all.
     pub(crate) fn is_held(&self, one: &Stored) -> bool {
-        self.may_be_held(one.info.backup_time_ms) || self.siblings(one).any(|copy| copy.is_held)
+        let half_dropped = self.half_dropped.iter().filter(|other| other.backup() == one.backup());
+        self.may_be_held(one.info.backup_time_ms) || self.siblings(one).chain(half_dropped).any(|copy| copy.is_held)
     }
 
     /// The copies of the same backup as `one`, itself included.
@@ -276,7 +297,11 @@ impl Catalog {
 
     /// The native label if it is free and valid here. Otherwise one with a suffix, the same in concurrent runs.
     pub(crate) fn free_label(&self, head: &Head) -> String {
-        let is_free = |label: &String| !self.labels.contains(label) && coffer_repo::layout::check_label(label).is_ok();
+        let is_free = |label: &String| {
+            !self.labels.contains(label)
+                && !self.unpruned.contains(label)
+                && coffer_repo::layout::check_label(label).is_ok()
+        };
         let with_suffix = |attempt: u32| {
             let hash =
                 Checksum::of(format!("{}/{}/{attempt}", head.label, head.info_name().unwrap_or_default()).as_bytes());

@@ -52,6 +52,12 @@ pub(super) async fn choose(vault: &Repository, catalog: &Catalog, choice: Choice
         return Ok(best.clone());
     }
     let (label, of) = (choice.label, choice.timestamp.map(|time| format!(" of {time}")).unwrap_or_default());
+    if catalog.half_dropped.iter().any(|one| is_copy(&one)) {
+        return Err(Error::conflict(format!(
+            "cannot restore snapshot '{label}'{of}: it is being dropped, or its drop was interrupted. Run `cofferctl native \
+             vault`, which finishes the drop, and stores the snapshot again if the source has it and retention keeps it"
+        )));
+    }
     let labels = || copies.iter().map(|copy| &*copy.entry.label).chain([label]);
     Err(
         match catalog.unreadable.iter().find(|problem| labels().any(|label| problem.starts_with(&format!("{label}:"))))

@@ -223,6 +223,11 @@ fn history<'a>(catalog: &'a Catalog, wanted: &Wanted<'_>, warnings: &mut Vec<Str
     warnings.extend(misdated.map(|one| {
         format!("{} is left out: its time is in the future; check the clocks, or give --as-of", name_of(one))
     }));
+    let half_dropped = catalog.half_dropped.iter().filter(|one| {
+        one.info.database == database && is_source(source, &one.info.cluster_id) && one.info.backup_time_ms <= as_of_ms
+    });
+    let without_copy = half_dropped.filter(|one| catalog.siblings(one).next().is_none());
+    warnings.extend(without_copy.map(|one| format!("{} is left out: it is being dropped", name_of(one))));
     match all.last().map(|oldest| oldest.info.backup_time_ms) {
         Some(oldest_ms) if oldest_ms <= as_of_ms => {
             Ok(all.into_iter().filter(|one| one.info.backup_time_ms <= as_of_ms).collect())
