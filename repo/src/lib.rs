@@ -16,9 +16,10 @@
 //! Every byte read back is checked against a BLAKE3: for blobs it is in the manifest; for parts, meta and info in their
 //! own name; and for pack trailers and `__repo_info` inside the object.
 //!
-//! Modules, bottom to top: `format`, `period` | `crypto`, `verdict` | `repository` | `read` | `protect` | `log`, `write` |
-//! `archive`, `examine` | `view` | `points` | `delete` | `verify` | `copy`, `prune`. The folders `format`, `read`, `protect`,
-//! `write` and `delete` are private; their public modules are exported here.
+//! Modules, bottom to top: `delays`, `format`, `period` | `crypto`, `verdict` | `repository` | `read` | `protect` | `log`,
+//! `write` | `archive`, `examine` | `view` | `points` | `delete` | `verify` | `copy`, `prune`. The folders `format`, `read`,
+//! `protect`, `write` and `delete` are private; their public modules are exported here. `format::side` has the table of
+//! markers, leases and hints, and `delays` the ages at which objects may be deleted.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![warn(missing_docs)]
 
@@ -26,6 +27,7 @@ pub mod archive;
 mod compat;
 pub mod copy;
 pub mod crypto;
+mod delays;
 mod delete;
 mod examine;
 mod format;

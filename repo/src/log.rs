@@ -1,18 +1,16 @@
 //! The log of a repository: immutable batches of entries, in one folder per day. The caller defines the entries.
 
 use crate::format::checksum::Checksum;
-use crate::format::info::to_json_within;
 use crate::format::layout::{SnapshotId, check_timestamp, timestamp_text};
+use crate::format::side;
 use crate::repository::Repository;
-use crate::repository::objects::if_present;
 use coffer_stdx::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
-const MAX_BATCH_BYTES: u64 = 16 << 20;
 /// The days with entries that the log keeps. They are counted, not aged, so a wrong clock cannot expire them.
-pub const KEPT_DAYS: usize = 400;
+pub const KEPT_DAYS: usize = crate::delays::LOG_DAYS;
 /// The folder, beside the days, of entries that the reader of any period needs.
 pub const LASTING: &str = "lasting";
 const DAY_CHARS: usize = "yyyy-mm-dd".len();
@@ -172,7 +170,7 @@ impl Repository {
         entries: Vec<T>,
     ) -> Result<String> {
         let batch = Batch { format: VERSION, cluster_id: cluster_id.to_owned(), entries };
-        let bytes = to_json_within(&batch, MAX_BATCH_BYTES, "a batch of the log")?;
+        let bytes = side::LOG_BATCH.encode(&batch, "a batch of the log")?;
         let path = format!("{}/{folder}/{first_ms}.{last_ms}.{}", self.layout.log(), Checksum::of(&bytes));
         // The write would create the folders of a repository that is gone.
         self.check_there().await?;
@@ -214,11 +212,6 @@ impl Repository {
     }
 
     pub(crate) async fn batch_bytes(&self, name: &BatchName) -> Result<Option<bytes::Bytes>> {
-        let path = &name.path;
-        let Some(bytes) = if_present(self.read_small(path, MAX_BATCH_BYTES).await)? else { return Ok(None) };
-        if Checksum::of(&bytes) != name.checksum {
-            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
-        }
-        Ok(Some(bytes))
+        self.read_side(side::LOG_BATCH, &name.path).await?.transpose()
     }
 }

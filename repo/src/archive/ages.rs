@@ -1,7 +1,6 @@
 //! How old the segments of one archive are. Reads no clock. Pure.
 
-/// An interval between two segments that exceeds this, and twice the usual one, is a clock jump or an outage.
-const MIN_JUMP_MS: u64 = 8 * 86_400_000;
+use crate::delays::MIN_JUMP_MS;
 
 /// The time from each segment's start to that of the newest, without jumps. No segment is older than one before it.
 pub(crate) fn ages(starts: &[u64]) -> Vec<u64> {

@@ -7,13 +7,12 @@
 use crate::format::info::to_json;
 use crate::format::layout::PackPrefix;
 use crate::format::record::{Link, Record, SegmentHead};
+use crate::format::side;
 use crate::repository::Repository;
 use crate::repository::shelf::Source;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-const MAX_MARKER_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct Markers {
@@ -86,12 +85,8 @@ impl Repository {
 
     /// `None` if the marker is gone or damaged.
     pub(super) async fn read_marker(&self, id: PackPrefix, path: String) -> Result<Option<Described>> {
-        match self.read_small(&path, MAX_MARKER_BYTES).await {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt | ErrorKind::Limit) => {
-                Ok(None)
-            }
-            read => Ok(serde_json::from_slice(&read?).ok().filter(|found: &Described| found.segment.id == id)),
-        }
+        let Some(bytes) = self.read_side(side::SEGMENT_MARKER, &path).await? else { return Ok(None) };
+        Ok(serde_json::from_slice(&bytes?).ok().filter(|found: &Described| found.segment.id == id))
     }
 
     pub(super) async fn put_end_marker(&self, content: &Described, number: u64) -> Result<()> {

@@ -6,6 +6,7 @@ use crate::format::head::CompactHead;
 use crate::format::info::to_json;
 use crate::format::layout::{PackId, PackPrefix};
 use crate::format::record::{Link, MAX_RECORD_BYTES, Record, SegmentHead};
+use crate::format::side;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, concurrently_small, if_present};
 use crate::repository::segment_cache::KnownSegments;
@@ -20,7 +21,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-const MAX_DAMAGE_BYTES: u64 = 64 << 20;
 /// How many records are tried for a segment's head if record 0 is unreadable.
 const HEAD_ATTEMPTS: usize = 4;
 /// From this many on, unknown heads are read in a random order.
@@ -418,7 +418,7 @@ impl Repository {
 
     pub(crate) async fn segment_damage(&self, segment: PackPrefix) -> Result<Option<Damage>> {
         let path = self.layout.segment_damage(segment);
-        let read = unless_outage(if_present(self.read_small(&path, MAX_DAMAGE_BYTES).await))?.transpose();
+        let read = self.read_side(side::SEGMENT_DAMAGE, &path).await?;
         let unknown = || Damage { problem: format!("'{path}' cannot be read"), ..Damage::default() };
         Ok(read.map(|bytes| bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_else(unknown)))
     }

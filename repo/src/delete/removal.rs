@@ -10,12 +10,12 @@
 //! which stays until it is dropped again.
 
 use crate::FORMAT_VERSION;
+use crate::delays::{ABANDONED_MS, DAY_MS};
 use crate::delete::collector::{Collector, Scan};
 use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::format::checksum::Checksum;
 use crate::format::info::{DropMarker, MAX_INFO_BYTES, to_json_within};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, timestamp_text};
-use crate::protect::intent::ABANDONED_MS;
 use crate::protect::lease::{FoundLease, Lease, Remover};
 use crate::read::ownership::{self, Owned, Owner, Surveyed};
 use crate::repository::Repository;
@@ -26,6 +26,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes, read_all};
 use std::collections::BTreeSet;
 
+/// The most that a drop writes. Readers accept [more](crate::format::side::DROP_MARKER).
 const MAX_MARKER_BYTES: u64 = 16 << 20;
 /// The packs of further jobs wait for a prune after they are a week old.
 const MAX_MARKER_PREFIXES: usize = 100_000;
@@ -131,7 +132,7 @@ impl Repository {
         Err(Error::conflict(format!(
             "snapshot {id} is not complete: a backup of this or another cluster may be writing it; wait for it or cancel \
              it. PRUNE REPOSITORY removes it once its lease has expired, and it can be dropped {} days later",
-            ABANDONED_MS / 86_400_000
+            ABANDONED_MS / DAY_MS
         )))
     }
 

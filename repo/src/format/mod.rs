@@ -20,6 +20,7 @@ mod pack_id;
 pub mod plan;
 pub(crate) mod record;
 pub(crate) mod root;
+pub(crate) mod side;
 pub(crate) mod stray;
 pub(crate) mod summary;
 pub(crate) mod tally;

@@ -6,21 +6,19 @@
 //! everything that it lists is gone.
 
 use crate::FORMAT_VERSION;
+use crate::delays::ABANDONED_MS;
 use crate::format::checksum::Checksum;
-use crate::format::info::{parse_json, to_json_within};
+use crate::format::info::parse_json;
 use crate::format::layout::{PackId, PackPrefix};
+use crate::format::side;
 use crate::repository::Repository;
-use crate::repository::objects::if_present;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 use coffer_store::ObjectInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The age at which an unfinished job's objects may be removed, because no job runs this long.
-pub(crate) const ABANDONED_MS: u64 = 7 * 86_400_000;
 /// Maximum entries in each list of one stored intent. A larger deletion is split into several intents.
 const ENTRIES_PER_INTENT: usize = 20_000;
-const MAX_INTENT_BYTES: u64 = 16 << 20;
 
 /// A deletion intent: objects that may be deleted at any moment.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -66,7 +64,7 @@ impl Repository {
     pub(crate) async fn announce(&self, mut intent: Intent, paths: &mut Vec<String>) -> Result<()> {
         while let Some(intent) = intent.take_chunk() {
             let stored = StoredIntent { format: FORMAT_VERSION, nonce: PackPrefix::random(), intent };
-            let bytes = to_json_within(&stored, MAX_INTENT_BYTES, "the deletion intent")?;
+            let bytes = side::INTENT.encode(&stored, "the deletion intent")?;
             let path = self.layout.intent(&Checksum::of(&bytes));
             paths.push(path.clone());
             self.put_small(&path, bytes).await?;
@@ -126,16 +124,7 @@ impl Repository {
     /// Reads an intent; empty if it was removed meanwhile, or if it is damaged (it would otherwise block backups
     /// forever).
     async fn read_intent(&self, path: &str) -> Result<Intent> {
-        let bytes = match if_present(self.read_small(path, MAX_INTENT_BYTES).await) {
-            Ok(None) => return Ok(Intent::default()),
-            // Treat a failed decryption as empty content, which then fails the checksum below.
-            Err(error) if error.kind() == ErrorKind::Corrupt => Default::default(),
-            read => read?.unwrap_or_default(),
-        };
-        if !path.to_lowercase().contains(&Checksum::of(&bytes).to_string()) {
-            tracing::warn!(path, "ignoring a deletion intent that does not match its checksum");
-            return Ok(Intent::default());
-        }
-        Ok(parse_json::<StoredIntent>(&bytes, path, FORMAT_VERSION)?.intent)
+        let Some(bytes) = self.read_side(side::INTENT, path).await? else { return Ok(Intent::default()) };
+        Ok(parse_json::<StoredIntent>(&bytes?, path, FORMAT_VERSION)?.intent)
     }
 }

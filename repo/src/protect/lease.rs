@@ -5,19 +5,17 @@
 //! are protected by [`crate::protect::intent`], which does not depend on time.
 
 use crate::FORMAT_VERSION;
-use crate::format::info::{parse_json, to_json_within};
+use crate::delays::UNREADABLE_LEASE_MS;
+use crate::format::info::parse_json;
 use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::side;
 use crate::format::stray::is_opaque;
 use crate::repository::Repository;
-use crate::repository::objects::{if_present, unless_transient};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-const MAX_LEASE_BYTES: u64 = 1 << 20;
-/// The duration assumed for a lease that cannot be parsed.
-const UNREADABLE_LEASE_MS: u64 = 86_400_000;
 /// Substrings that identify the names of job leases.
 const NAME_SUBSTRINGS: [&str; 2] = ["backup-", "restore-"];
 
@@ -113,8 +111,7 @@ impl Repository {
     }
 
     pub(crate) async fn put_copy_lease(&self, name: &str, lease: &Lease, copies: BTreeSet<PackPrefix>) -> Result<()> {
-        let bytes =
-            to_json_within(&StoredLease { format: FORMAT_VERSION, lease, copies }, MAX_LEASE_BYTES, "the lease")?;
+        let bytes = side::LEASE.encode(&StoredLease { format: FORMAT_VERSION, lease, copies }, "the lease")?;
         self.put_small(&self.layout.lease(name), bytes).await
     }
 
@@ -128,10 +125,10 @@ impl Repository {
     /// The snapshots and prefixes in a copy's lease, if that exists.
     pub(crate) async fn copy_lease(&self, name: &str) -> Result<Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>> {
         let path = self.layout.lease(name);
-        let Some(bytes) = if_present(self.read_small(&path, MAX_LEASE_BYTES).await)? else {
+        let Some(bytes) = self.read_side(side::LEASE, &path).await? else {
             return self.check_there().await.map(|()| None);
         };
-        let stored: StoredLease<Lease> = parse_json(&bytes, &path, FORMAT_VERSION)?;
+        let stored: StoredLease<Lease> = parse_json(&bytes?, &path, FORMAT_VERSION)?;
         Ok(Some((stored.lease.reads, stored.copies)))
     }
 
@@ -162,11 +159,11 @@ impl Repository {
                 }
                 _ => continue,
             };
-            let read = match object.bytes <= MAX_LEASE_BYTES {
-                true => unless_transient(if_present(self.read_small(&path, MAX_LEASE_BYTES).await))?,
-                false => Err(Error::corrupt(format!("a lease cannot have {} bytes", object.bytes))),
+            let read = match object.bytes <= side::LEASE.max_bytes {
+                true => self.read_side(side::LEASE, &path).await?,
+                false => Some(Err(Error::corrupt(format!("a lease cannot have {} bytes", object.bytes)))),
             };
-            let Some(bytes) = read.transpose() else { continue };
+            let Some(bytes) = read else { continue };
             let stored = bytes.and_then(|bytes| parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION));
             let copies = stored.as_ref().map(|stored| stored.copies.clone()).unwrap_or_default();
             let content = stored.map(|stored| stored.lease);

@@ -4,8 +4,9 @@
 //! than the lock of an existing snapshot confirms.
 
 use crate::FORMAT_VERSION;
-use crate::format::info::{parse_json, to_json_within};
-use crate::repository::objects::{if_present, unless_transient};
+use crate::format::info::parse_json;
+use crate::format::side;
+use crate::repository::objects::unless_transient;
 use crate::repository::{ObjectLock, Repository};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
@@ -13,7 +14,6 @@ use coffer_store::lock::LockMode;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-const MAX_POLICY_BYTES: u64 = 4 << 10;
 /// A copy dates its locks before it writes the info, so a measured period may be short by this much, or by 1%
 /// up to the maximum.
 const LOCKING_MS: u64 = 60_000;
@@ -122,13 +122,12 @@ impl Repository {
     pub async fn store_lock_policy(&self, lock: Option<ObjectLock>) -> Result<()> {
         let (period_ms, compliance) = lock.map_or((0, false), |lock| (lock.period_ms, lock.is_compliance()));
         let stored = Stored { format: FORMAT_VERSION, period_ms, compliance };
-        self.put_small(&self.layout.lock_probe(), to_json_within(&stored, MAX_POLICY_BYTES, "the lock policy")?).await
+        self.put_small(&self.layout.lock_probe(), side::LOCK_POLICY.encode(&stored, "the lock policy")?).await
     }
 
     async fn lock_policy(&self) -> Result<Policy> {
         let path = self.layout.lock_probe();
-        let read = unless_transient(if_present(self.read_small(&path, MAX_POLICY_BYTES).await))?;
-        let Some(bytes) = read.transpose() else { return Ok(Policy::Missing) };
+        let Some(bytes) = self.read_side(side::LOCK_POLICY, &path).await? else { return Ok(Policy::Missing) };
         Ok(match bytes.and_then(|bytes| parse_json::<Stored>(&bytes, &path, FORMAT_VERSION)) {
             Ok(Stored { period_ms: 0, .. }) => Policy::Off,
             Ok(stored) => Policy::Lock(ObjectLock::new(stored.period_ms, stored.compliance)),

@@ -6,8 +6,10 @@
 use super::object_lock::is_ending;
 use super::required_lock::longest;
 use crate::FORMAT_VERSION;
-use crate::format::info::{parse_json, to_json_within};
+use crate::delays::MAX_WRITE_MS;
+use crate::format::info::parse_json;
 use crate::format::layout::PackPrefix;
+use crate::format::side;
 use crate::read::health::{Health, REWRITE_PREFIX};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, if_present, unless_transient};
@@ -18,10 +20,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-const MAX_MARKER_BYTES: u64 = 4 << 10;
-/// Other jobs leave a marker for this long, because its writer may still be uploading.
-const MAX_WRITE_MS: u64 = 86_400_000;
 
 #[derive(Serialize, Deserialize)]
 struct Marker {
@@ -74,7 +72,7 @@ impl Repository {
         let content =
             Marker { format: FORMAT_VERSION, object: self.layout.below_root(path).to_owned(), until_ms, compliance };
         let marker = format!("{}/{REWRITE_PREFIX}{}", self.layout.health_records(), PackPrefix::random());
-        self.put_small(&marker, to_json_within(&content, MAX_MARKER_BYTES, "a marker")?).await?;
+        self.put_small(&marker, side::REWRITE.encode(&content, "a marker")?).await?;
         Ok(Some(marker))
     }
 
@@ -159,8 +157,8 @@ impl Repository {
 
     /// The path of a marker's object and the lock that it lacks, if any.
     async fn missing_lock(&self, marker: &str) -> Result<Option<(String, Retention)>> {
-        let Marker { object, until_ms, compliance, .. } =
-            parse_json(&self.read_small(marker, MAX_MARKER_BYTES).await?, marker, FORMAT_VERSION)?;
+        let Some(bytes) = self.read_side(side::REWRITE, marker).await? else { return Ok(None) };
+        let Marker { object, until_ms, compliance, .. } = parse_json(&bytes?, marker, FORMAT_VERSION)?;
         let path = format!("{}/{object}", self.layout.root());
         let Some(lock) = self.required_lock(&path).await? else { return Ok(None) };
         let lock = if compliance { lock } else { Retention { mode: LockMode::Governance, ..lock } };

@@ -3,9 +3,11 @@
 //! A marker is no damage. It makes the readers of the health record do the checks that a killed copy has left undone.
 
 use crate::FORMAT_VERSION;
+use crate::delays::SETTLED_MS;
 use crate::format::checksum::Checksum;
-use crate::format::info::{parse_json, to_json_within};
+use crate::format::info::parse_json;
 use crate::format::layout::SnapshotId;
+use crate::format::side;
 use crate::read::health::{Health, UNCONFIRMED_PREFIX, Wanted};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
@@ -13,10 +15,6 @@ use crate::verdict::{Damage, DamageKind, Depth, Folder};
 use coffer_stdx::Result;
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
-
-const MAX_MARKER_BYTES: u64 = 4 << 10;
-/// At this age, a marker that reveals nothing is deleted with the next health record.
-const SETTLED_MS: u64 = 86_400_000;
 
 #[derive(Serialize, Deserialize)]
 struct Marker {
@@ -33,7 +31,7 @@ impl Repository {
 
     pub(crate) async fn mark_unconfirmed(&self, id: &SnapshotId, needs_lock: bool) -> Result<()> {
         let marker = Marker { format: FORMAT_VERSION, snapshot: id.clone(), needs_lock };
-        self.put_small(&self.unconfirmed_marker(id), to_json_within(&marker, MAX_MARKER_BYTES, "a marker")?).await
+        self.put_small(&self.unconfirmed_marker(id), side::UNCONFIRMED.encode(&marker, "a marker")?).await
     }
 
     /// The recorded health, and what is wrong with unconfirmed snapshots.
@@ -62,8 +60,8 @@ impl Repository {
     }
 
     async fn check_unconfirmed(&self, path: &str, wanted: Wanted<'_>) -> Result<Option<(SnapshotId, DamageKind)>> {
-        let Marker { snapshot, needs_lock, .. } =
-            parse_json(&self.read_small(path, MAX_MARKER_BYTES).await?, path, FORMAT_VERSION)?;
+        let Some(bytes) = self.read_side(side::UNCONFIRMED, path).await? else { return Ok(None) };
+        let Marker { snapshot, needs_lock, .. } = parse_json(&bytes?, path, FORMAT_VERSION)?;
         if !wanted.has(&snapshot) {
             return Ok(None);
         }

@@ -6,8 +6,9 @@
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
 use crate::format::health::{Drilled, HealthRecord, PackDamage, SnapshotEntry, SnapshotHealth};
-use crate::format::info::{parse_json, to_json_within};
+use crate::format::info::parse_json;
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
+use crate::format::side;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently, if_present};
 use crate::repository::summary_cache::KnownHealth;
@@ -22,7 +23,6 @@ use std::sync::Arc;
 pub(crate) const UNCONFIRMED_PREFIX: &str = "unconfirmed.";
 /// The same for `protect::rewrite`.
 pub(crate) const REWRITE_PREFIX: &str = "rewrite.";
-const MAX_RECORD_BYTES: u64 = 64 << 20;
 const MAX_RECORDED_PACKS: usize = 100_000;
 /// One damaged segment is enough to raise the alarm, and each costs a reader a request after it has expired.
 pub(crate) const MAX_RECORDED_SEGMENTS: usize = 16;
@@ -200,13 +200,15 @@ impl Repository {
                 if let Some(found) = known.iter().find(|one| (one.name, one.stat) == (name, stat)) {
                     return Ok((name, Ok(found.clone())));
                 }
-                if stat.bytes > MAX_RECORD_BYTES {
+                if stat.bytes > side::HEALTH_RECORD.max_bytes {
                     return Ok((name, Err(Error::corrupt(format!("'{path}' is too large for verification results")))));
                 }
                 let read_ms = coffer_stdx::time::now_ms();
-                match self.read_health_record(&path, name).await {
+                let Some(bytes) = self.read_side(side::HEALTH_RECORD, &path).await? else {
+                    return Err(Error::not_found(format!("'{path}' was replaced after it was listed")));
+                };
+                match bytes.and_then(|bytes| parse_json::<HealthRecord>(&bytes, &path, FORMAT_VERSION)) {
                     Ok(record) => Ok((name, Ok(KnownHealth { name, stat, read_ms, record: Arc::new(record) }))),
-                    Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => Err(error),
                     // An unreadable record must not block backups. The next verification reports it.
                     Err(error) => {
                         tracing::warn!(%error, "ignoring unreadable verification results");
@@ -220,14 +222,6 @@ impl Repository {
         cache.inspect(|cache| cache.record_health(found.values().flatten().cloned().collect()));
         let records = found.into_iter().map(|(name, one)| (name, one.map(|one| one.record))).collect();
         Ok(Health { unconfirmed, rewrites, ..Health::of(records, wanted) })
-    }
-
-    async fn read_health_record(&self, path: &str, name: Checksum) -> Result<HealthRecord> {
-        let bytes = self.read_small(path, MAX_RECORD_BYTES).await?;
-        if Checksum::of(&bytes) != name {
-            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
-        }
-        parse_json(&bytes, path, FORMAT_VERSION)
     }
 
     pub(crate) async fn write_health(&self, health: &mut Health) -> Result<()> {
@@ -254,7 +248,7 @@ impl Repository {
                 .collect(),
             segments: health.segments.clone(),
         };
-        let bytes = to_json_within(&record, MAX_RECORD_BYTES, "the verification results")?;
+        let bytes = side::HEALTH_RECORD.encode(&record, "the verification results")?;
         let name = Checksum::of(&bytes);
         self.put_small(&self.layout.health_record(&name), bytes).await?;
         health.sources.insert(name);

@@ -5,6 +5,7 @@ use crate::format::info::{DropMarker, MAX_INFO_BYTES, SnapshotInfo, parse_json};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::manifest_reader::ManifestReader;
 use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::format::side;
 use crate::read::ownership::{Evidence, Surveyed};
 use crate::read::snapshots::{Folder, without_guards};
 use crate::repository::Repository;
@@ -83,7 +84,11 @@ impl Repository {
             self.survey_part(snapshot, &object.name()).await.map(Some)
         } else {
             let path = self.layout.snapshot_object(snapshot.label(), &object.name());
-            let limit = if object.kind == ObjectKind::Meta { MAX_META_BYTES } else { MAX_INFO_BYTES };
+            let limit = match object.kind {
+                ObjectKind::Meta => MAX_META_BYTES,
+                ObjectKind::Drop => side::DROP_MARKER.max_bytes,
+                _ => MAX_INFO_BYTES,
+            };
             let read = match self.summary_cache.as_ref().and_then(|cache| cache.take_marker(&object.checksum)) {
                 Some(written) => Ok(written),
                 None => self.read_small(&path, limit).await,

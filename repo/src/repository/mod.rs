@@ -25,6 +25,7 @@ use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
 use crate::format::layout::{Layout, ObjectKind, PackId, PackPrefix};
 use crate::format::pack::{self, BlobEntry};
 use crate::format::record::{Link, SegmentHead};
+use crate::format::side;
 use crate::verdict::stored::WrongRows;
 use coffer_stdx::error::{Context, Damaged};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -438,7 +439,7 @@ async fn probe(store: &dyn Store, layout: &Layout) -> Result<()> {
     let path = layout.probe(&unique);
     let options = PutOptions { create_new: true, length_hint: Some(unique.len() as u64) };
     store.put(&path, from_bytes(unique.clone()), options).await.context(|| format!("write '{path}'"))?;
-    let read = read_all(store, &path, MAX_REPO_INFO_BYTES).await.context(|| format!("read back '{path}'"));
+    let read = read_all(store, &path, side::WRITE_TEST.max_bytes).await.context(|| format!("read back '{path}'"));
     let deleted = store.delete(&path, false).await.context(|| format!("delete '{path}'"));
     if read? != unique.as_bytes() {
         return Err(Error::corrupt(format!("'{path}' read back differently than it was written")));

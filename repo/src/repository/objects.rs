@@ -1,6 +1,7 @@
 //! Bounded listings, reads and deletes that several repository operations share.
 
 use crate::format::layout::{ObjectKind, PackId, PackPrefix};
+use crate::format::side::Side;
 use crate::format::stray::is_litter;
 use crate::repository::Repository;
 use bytes::Bytes;
@@ -70,6 +71,11 @@ pub(crate) fn concurrently_small<'a, I: Send + 'a, T: Send + 'a>(
 impl Repository {
     pub(crate) async fn read_small(&self, path: &str, limit: u64) -> Result<Bytes> {
         read_all(&*self.store, path, limit).await.context(|| format!("read '{path}'"))
+    }
+
+    /// Reads a marker, lease or hint as its row in [`crate::format::side`] says. [`Side::interpret`] explains the result.
+    pub(crate) async fn read_side(&self, side: Side, path: &str) -> Result<Option<Result<Bytes>>> {
+        side.interpret(path, self.read_small(path, side.max_bytes).await)
     }
 
     pub(crate) async fn exists(&self, path: &str) -> Result<bool> {

@@ -4,8 +4,10 @@
 //! Without a readable baseline all metadata is read, so it may be outdated, damaged or deleted at any time.
 
 use super::request::Scope;
+use crate::delays::ABANDONED_BASELINE_MS;
 use crate::format::checksum::Checksum;
 use crate::format::fingerprint::Fingerprint;
+use crate::format::side;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
 use coffer_stdx::Result;
@@ -15,9 +17,6 @@ use coffer_stdx::simulation::is_planted;
 const HEADER: &[u8; 12] = b"CFRBASE\n\x01\0\0\0";
 /// Further objects are checked by every job.
 const MAX_FINGERPRINTS: usize = 16_000_000;
-const MAX_BYTES: u64 = 256 << 20;
-/// The baseline of another schedule is deleted once it is this much older than ours.
-const ABANDONED_MS: u64 = 60 * 86_400_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Baseline {
@@ -59,11 +58,11 @@ impl Repository {
         let newest =
             listed.iter().filter(|one| one.path.starts_with(&start)).max_by_key(|one| one.modified_ms).cloned();
         let Some(newest) = newest else { return Ok(Baseline { start, ..Baseline::default() }) };
-        let bytes = unless_transient(self.read_small(&newest.path, MAX_BYTES).await)?.unwrap_or_default();
-        let known =
-            decode(&bytes).filter(|_| newest.path == format!("{start}{}", Checksum::of(&bytes))).unwrap_or_default();
+        let bytes = self.read_side(side::BASELINE, &newest.path).await?.transpose()?.unwrap_or_default();
+        let has_exact_name = newest.path[start.len()..].parse::<Checksum>().is_ok();
+        let known = decode(&bytes).filter(|_| has_exact_name).unwrap_or_default();
         listed.retain(|one| {
-            one.path.starts_with(&start) || newest.modified_ms.saturating_sub(one.modified_ms) > ABANDONED_MS
+            one.path.starts_with(&start) || newest.modified_ms.saturating_sub(one.modified_ms) > ABANDONED_BASELINE_MS
         });
         Ok(Baseline { known, next: Vec::new(), start, outdated: listed.into_iter().map(|one| one.path).collect() })
     }

@@ -7,9 +7,10 @@
 use super::list::{Detail, Folders, Query};
 use crate::archive::segment::Segment;
 use crate::format::checksum::Checksum;
-use crate::format::index::{Batch, BatchKeys, INDEX_VERSION, IndexedSegment, IndexedSnapshot, MAX_BATCH_BYTES};
-use crate::format::info::{parse_json, to_json_within};
+use crate::format::index::{Batch, BatchKeys, INDEX_VERSION, IndexedSegment, IndexedSnapshot};
+use crate::format::info::parse_json;
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::side;
 use crate::read::census::{LabelFolder, TopLevel};
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, unless_transient};
@@ -99,7 +100,7 @@ impl Repository {
                 snapshots: take_some(&mut snapshots),
                 segments: take_some(&mut segments).into_iter().map(indexed).collect(),
             };
-            let bytes = to_json_within(&batch, MAX_BATCH_BYTES, "a batch of the index")?;
+            let bytes = side::INDEX_BATCH.encode(&batch, "a batch of the index")?;
             let path = self.layout.index_batch(&Checksum::of(&bytes));
             self.put_small(&path, bytes).await?;
             replaced.retain(|old| *old != path);
@@ -193,10 +194,8 @@ impl Repository {
 
     async fn read_index_batch(&self, name: Checksum) -> Result<Batch> {
         let path = self.layout.index_batch(&name);
-        let bytes = self.read_small(&path, MAX_BATCH_BYTES).await?;
-        if Checksum::of(&bytes) != name {
-            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
-        }
+        let read = self.read_side(side::INDEX_BATCH, &path).await?;
+        let bytes = read.ok_or_else(|| Error::not_found(format!("'{path}' was replaced after it was listed")))??;
         parse_json(&bytes, &path, INDEX_VERSION)
     }
 }

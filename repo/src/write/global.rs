@@ -3,6 +3,7 @@
 //! They are ordinary snapshots without a database or packs, so listing, holds, drops and verification need no special case.
 
 use crate::GLOBAL_SNAPSHOT_VERSION;
+use crate::delays::GLOBAL_LEASE_MS;
 use crate::format::checksum::Checksum;
 use crate::format::info::{Content, MetaRef, Origin, SnapshotInfo, Totals, parse_json, to_json_within};
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
@@ -12,9 +13,6 @@ use crate::repository::Repository;
 use coffer_stdx::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-/// The lease duration for writing a global snapshot, which is only two small objects.
-const LEASE_MS: u64 = 600_000;
 
 /// A global snapshot to write.
 #[derive(Debug, Clone)]
@@ -75,7 +73,7 @@ impl Repository {
         };
         let (name, writes) = (format!("backup-{job}"), Some(NewSnapshot { snapshot: id.clone(), pack_prefix: job }));
         let holder = format!("global backup of cluster {}", info.cluster_id);
-        self.put_lease(&name, &Lease { holder, duration_ms: LEASE_MS, writes, reads: Vec::new() }).await?;
+        self.put_lease(&name, &Lease { holder, duration_ms: GLOBAL_LEASE_MS, writes, reads: Vec::new() }).await?;
         let written = async {
             self.put_small(&self.layout.path_of(&id, &object), bytes).await?;
             self.commit(info, new.origin, &[]).await

@@ -3,6 +3,7 @@
 
 use super::report::{Problems, Reason, Tally};
 use crate::archive::segment::{Segment, Segments};
+use crate::delays::{CUT_MARKER_GRACE_MS, FOREIGN_GRACE_MS, FOREIGN_MARGIN_MS};
 use crate::delete::collector::Scan;
 use crate::examine::Prior;
 use crate::format::layout::Layout;
@@ -27,14 +28,6 @@ const SHORT_AT_ONCE: usize = 256;
 const SHORT_RECORDS: u64 = 1_000;
 /// Snapshots whose metadata is in memory together.
 const CHECKED_AT_ONCE: usize = 8;
-/// A copy writes a cut marker before the segment, so a younger one stays without its segment.
-const CUT_MARKER_GRACE_MS: u64 = 7 * 86_400_000;
-/// Another cluster's newest segment stays this long after its last record, even if no snapshot leads to it. That cluster
-/// would go on writing it, and the deleted records would count as damage.
-const FOREIGN_GRACE_MS: u64 = 7 * 86_400_000;
-/// Added to the period that another cluster's schedule promises. That cluster may be expiring snapshots by an earlier run, or
-/// may doubt a jump of its clock by up to this much.
-const FOREIGN_MARGIN_MS: u64 = 8 * 86_400_000;
 
 pub(super) struct ListedSegment {
     pub(super) id: PackPrefix,

@@ -1,10 +1,10 @@
 //! Decides which unreferenced objects belong to ended jobs and can be deleted, and why the rest are kept. Pure.
 
 use super::report::{Reason, Tally};
+use crate::delays::ABANDONED_MS;
 use crate::delete::collector::{Collector, Scan};
 use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::format::layout::{Layout, ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
-use crate::protect::intent::ABANDONED_MS;
 use crate::repository::objects::{Packs, Stat};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,11 @@
 //! Deletes the objects of write tests that were killed before they could delete them.
 
 use super::report::{Reason, Tally};
+use crate::delays::PROBE_LIFETIME_MS;
 use crate::read::census::TopLevel;
 use crate::repository::Repository;
 use coffer_stdx::Result;
 use coffer_store::Entry;
-
-/// A write test takes seconds, so a probe of this age has no writer any more.
-const PROBE_LIFETIME_MS: u64 = 86_400_000;
 
 impl Repository {
     /// `clock` caches the store's time.
