@@ -47,16 +47,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     }
     if !totals.failed.is_empty() {
         writeln!(out, "{} failed: {:?}", totals.failed.len(), totals.failed)?;
-        return Ok(false);
     }
-    // The quotas are those of short seeds.
+    // The quotas are those of short seeds. They apply to the seeds that passed, even if others failed.
     let shortfalls = if arguments.days > 0 || arguments.fail_overs || arguments.migrations || arguments.links {
         Vec::new()
     } else {
         totals.passed.shortfalls()
     };
     shortfalls.iter().try_for_each(|shortfall| writeln!(out, "the batch FAILED: {shortfall}"))?;
-    Ok(shortfalls.is_empty())
+    Ok(totals.failed.is_empty() && shortfalls.is_empty())
 }
 
 /// Works through `items` on up to `jobs` threads, each bound to a core.
