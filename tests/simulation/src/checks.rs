@@ -80,7 +80,7 @@ checks! {
     Index 11 0 "restores do without a damaged index",
     GlobalSnapshot 200 10 "a global snapshot has its schedule",
     Recovered 11 0 "a lost cluster is recovered",
-    LostTablets 66 45 "lost tablets get the rows of their last backup",
+    LostTablets 66 30 "lost tablets get the rows of their last backup",
 }
 
 impl Check {

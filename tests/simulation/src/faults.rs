@@ -86,6 +86,12 @@ impl<'a> Faults<'a> {
         self
     }
 
+    /// Leaves out the steps of clocks, after which the model cannot tell which backup is the last.
+    pub(crate) fn without_clock_steps(mut self) -> Faults<'a> {
+        self.enabled.retain(|fault| *fault != Fault::ClockStep);
+        self
+    }
+
     /// One storm after another, until `is_over`.
     pub(crate) async fn run_storms(&mut self, is_over: impl Fn() -> bool) -> Result<()> {
         loop {

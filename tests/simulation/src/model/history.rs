@@ -134,6 +134,12 @@ impl Database {
         self.versions.iter().any(|version| version.state.is_dropped)
     }
 
+    /// Whether both have had the same name in the same cluster, at whatever times.
+    pub(crate) fn has_shared_name(&self, other: &Database) -> bool {
+        let had = |name: &String| other.versions.iter().any(|version| version.state.name == *name);
+        self.cluster == other.cluster && self.versions.iter().any(|version| had(&version.state.name))
+    }
+
     pub(crate) fn was_renamed(&self) -> bool {
         self.versions.iter().any(|version| version.state.name != self.versions[0].state.name)
     }

@@ -46,6 +46,11 @@ impl Model {
             && self.original(label).and_then(|one| one.seen_ms).is_none_or(|ms| ms >= at_ms)
     }
 
+    /// Whether a repository has had the intent or marker of an unfinished deletion at any time since `since_ms`.
+    pub(crate) fn was_deleting(&self, repository: &str, since_ms: u64) -> bool {
+        ["deleting/", "/__drop_", "/expired"].iter().any(|part| self.has_had(repository, part, since_ms))
+    }
+
     /// The snapshots that the job or its error names, or else all of its repository.
     fn subjects(&self, job: &Failure<'_>) -> Vec<&Snapshot> {
         let all = self.snapshots.iter().filter(|one| one.repository == job.repository);
@@ -95,8 +100,7 @@ impl Model {
                 )
             }
             ("CONFLICT", Kind::Copy { target }) if says("in the target is deleting") => {
-                let is_deleting =
-                    ["deleting/", "/__drop_", "/expired"].iter().any(|part| self.has_had(target, part, began_ms));
+                let is_deleting = self.was_deleting(target, began_ms);
                 (is_deleting || self.has_lost_objects_since(target, began_ms), "the target was deleting")
             }
             ("NOT_FOUND", Kind::Copy { .. }) if says("these changes") => {

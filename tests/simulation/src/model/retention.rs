@@ -158,7 +158,7 @@ impl Model {
             _ if is_owed && snapshot.was_held_at(at_ms) => return Removal::Forbidden("it was held"),
             _ if snapshot.drop_sent() => Removal::Dropped,
             None => Removal::Forbidden("no schedule took it"),
-            Some(_) if !self.knows_series_of(snapshot) => {
+            Some(_) if !self.knows_rivals_of(snapshot) => {
                 Removal::Excused("a snapshot has expired whose database the model does not know")
             }
             Some(schedule) => match self.reason_to_keep(schedule, snapshot, at_ms) {
@@ -177,14 +177,30 @@ impl Model {
         }
     }
 
+    /// Whether the model knows exactly which snapshots retention compares with this one.
     pub(super) fn knows_series_of(&self, snapshot: &Snapshot) -> bool {
-        // FOR ALL DATABASES gives the snapshots of a dropped database to the one that has their name by then.
-        let may_have_moved = self.schedule_of(snapshot).is_some_and(|schedule| {
-            let own = self.databases.iter().filter(|database| database.cluster == schedule.cluster);
-            schedule.is_for_all && own.clone().any(Database::was_dropped) && own.clone().any(Database::was_renamed)
-        });
-        snapshot.is_global()
-            || (self.database_of(&snapshot.label).is_some() && !may_have_moved && !self.has_unknown_neighbour(snapshot))
+        let own = self.database_of(&snapshot.label);
+        self.knows_rivals_of(snapshot) && !self.scattered_databases(snapshot).any(|at| Some(at) == own)
+    }
+
+    /// Whether only snapshots of its own database can displace this one.
+    fn knows_rivals_of(&self, snapshot: &Snapshot) -> bool {
+        let Some(own) = self.database_of(&snapshot.label) else { return snapshot.is_global() };
+        let shares_name =
+            |one: usize, other: usize| one != other && self.databases[one].has_shared_name(&self.databases[other]);
+        let mixes = |scattered: usize| {
+            let mut others = 0..self.databases.len();
+            shares_name(scattered, own) || (scattered == own && others.any(|other| shares_name(own, other)))
+        };
+        !self.scattered_databases(snapshot).any(mixes) && !self.has_unknown_neighbour(snapshot)
+    }
+
+    /// The databases that were both renamed and dropped, if the snapshot's schedule is FOR ALL DATABASES. It gives each
+    /// snapshot of a dropped database to the one that has the snapshot's name by then.
+    fn scattered_databases(&self, snapshot: &Snapshot) -> impl Iterator<Item = usize> {
+        let cluster = self.schedule_of(snapshot).filter(|one| one.is_for_all).map(|one| one.cluster);
+        let is_scattered = move |one: &Database| Some(one.cluster) == cluster && one.was_dropped() && one.was_renamed();
+        (0..self.databases.len()).filter(move |at| is_scattered(&self.databases[*at]))
     }
 
     /// Whether a rename leaves it open which database another snapshot of the schedule belongs to.

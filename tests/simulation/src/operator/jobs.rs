@@ -4,11 +4,12 @@ use super::restores::has_ended;
 use super::steps::Taken;
 use super::{LONGEST_PAUSE_MS, Operator, now, parse_time};
 use crate::checks::Check;
+use crate::model::Model;
 use crate::model::jobs::{Failure, Kind};
 use crate::model::snapshots::Hold;
 use crate::sql::Row;
 use crate::trace;
-use crate::world::repository_named;
+use crate::world::{other_repository, repository_named};
 use anyhow::{Result, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ fn outcome(job: &Row) -> &str {
     job["Status"].split(['[', ',', ']']).nth(1).unwrap_or_default()
 }
 
-/// A copy waits half a minute for a deletion in its target, so the copies of a faster schedule follow each other without a break.
+/// A copy waits half a minute for an unfinished deletion in its target. While there is one, the copies of a faster
+/// schedule follow each other without a break, and a wait ends after this many.
 const MAX_AWAITED_COPIES: usize = 5;
 
 /// The ids of the copies that one wait has seen, by schedule.
@@ -26,14 +28,15 @@ struct Waiting(BTreeMap<String, BTreeSet<String>>);
 
 impl Waiting {
     /// Describes one of the `unfinished` jobs that must end first.
-    fn awaited(&mut self, unfinished: &[Row]) -> Option<String> {
+    fn awaited(&mut self, model: &Model, unfinished: &[Row]) -> Option<String> {
         let is_awaited = |job: &&Row| {
             if job["Kind"] != "COPY" || ["", "NULL"].contains(&job["Schedule"].as_str()) {
                 return true;
             }
             let seen = self.0.entry(job["Schedule"].clone()).or_default();
             seen.insert(job["JobId"].clone());
-            seen.len() <= MAX_AWAITED_COPIES
+            let target = other_repository(model.schedules[&job["Schedule"]].repository);
+            seen.len() <= MAX_AWAITED_COPIES || !model.was_deleting(target, now())
         };
         unfinished.iter().find(is_awaited).map(|job| format!("{job:?}"))
     }
@@ -162,7 +165,8 @@ impl Operator<'_> {
     pub(crate) async fn wait_for_jobs(&self) -> Result<()> {
         let mut waiting = Waiting::default();
         self.until_done("every job has ended", LONGEST_PAUSE_MS, async || {
-            if let Some(job) = waiting.awaited(&self.unfinished_jobs().await?) {
+            let unfinished = self.unfinished_jobs().await?;
+            if let Some(job) = waiting.awaited(&self.model(), &unfinished) {
                 return Ok(Some(job));
             }
             self.check_jobs().await?;
@@ -174,6 +178,10 @@ impl Operator<'_> {
     /// Like [`Operator::wait_for_jobs`], but leaves the outcomes to the caller.
     pub(super) async fn wait_until_jobs_end(&self) -> Result<()> {
         let mut waiting = Waiting::default();
-        self.until("every job has ended", async || Ok(waiting.awaited(&self.unfinished_jobs().await?))).await
+        self.until("every job has ended", async || {
+            let unfinished = self.unfinished_jobs().await?;
+            Ok(waiting.awaited(&self.model(), &unfinished))
+        })
+        .await
     }
 }

@@ -5,7 +5,6 @@ use super::health::covers;
 use super::{Operator, Step, now, tolerate};
 use crate::checks::Check;
 use crate::cluster::{Node, Role};
-use crate::model::MAX_SKEW_MS;
 use crate::model::history::State;
 use crate::os::events;
 use crate::sql::Row;
@@ -107,12 +106,8 @@ impl Operator<'_> {
 
     fn excuse_lost_tablets(&self, database: usize) -> bool {
         let model = self.model();
-        match REPOSITORIES.iter().find_map(|name| model.damage_of_points(name, database, now())) {
-            Some(damage) => Check::LostTablets.excuse_for(damage),
-            None if model.clock_error_ms > MAX_SKEW_MS => Check::LostTablets.excuse("that backup may be misdated"),
-            None => return false,
-        }
-        true
+        let damage = REPOSITORIES.iter().find_map(|name| model.damage_of_points(name, database, now()));
+        damage.inspect(|damage| Check::LostTablets.excuse_for(damage)).is_some()
     }
 
     /// One attempt, which a storm may interrupt.

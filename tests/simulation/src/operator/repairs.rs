@@ -81,9 +81,9 @@ impl Operator<'_> {
         self.check_all_clear().await
     }
 
-    /// The archive loses a pack that the recommended schedule has verified. Its next verification must report that.
+    /// The archive or its copy loses a pack that the recommended schedule has verified. Its next verification must report that.
     pub(crate) async fn lose_verified_pack(&self) -> Result<()> {
-        let repository = REPOSITORIES[0];
+        let repository = self.random.one_of(REPOSITORIES);
         let packs = || {
             let archive = bucket::named(repository).list(&(folder_of(repository) + "archive"));
             Vec::from_iter(archive.into_iter().map(|object| object.path).filter(|path| path.contains("/packs/")))

@@ -33,7 +33,7 @@ const CHORES: [Step; 11] = [
     Step::Attach,
 ];
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
     Year,
     Weeks,

@@ -57,6 +57,10 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let operators = world.clusters.each_ref().map(|cluster| Operator::new(&world, cluster, true));
         return Box::pin(migrations::run(&operators, &mut faults.without_damage())).await;
     }
+    let ending = if days > 0 { Ending::Year } else { Ending::of(seed) };
+    if ending == Ending::LostTablets {
+        faults = faults.without_clock_steps();
+    }
     let operators = world.clusters.each_ref().map(|cluster| {
         Operator::new(
             &world,
@@ -75,7 +79,7 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             _ => scenario.long(&mut faults, days).await?,
         }
         scenario.recover().await?;
-        Box::pin(scenario.end_with(if days > 0 { Ending::Year } else { Ending::of(seed) }, &mut faults)).await?;
+        Box::pin(scenario.end_with(ending, &mut faults)).await?;
         scenario.operators.iter().try_for_each(Operator::check_alarms)?;
         removals::check(&world)
     });
