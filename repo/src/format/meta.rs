@@ -8,6 +8,7 @@ use crate::format::info::{MetaRef, check_json, is_default, json_exceeds, to_json
 use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject};
 use crate::{EXTENDED_SCHEMA_VERSION, FORMAT_VERSION, LAYERED_VERSION, SNAPSHOT_VERSION, WIDENED_SUM_VERSION};
 use coffer_stdx::Result;
+use coffer_stdx::simulation::is_planted;
 use coffer_table::{Column, KeyRange, Schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -133,7 +134,9 @@ impl SnapshotMeta {
 
     /// What to store as `__meta_` in a commit with [`crate::Sharing`], if this meta is large enough to be shared.
     pub fn placeholder(&self) -> Option<SnapshotMeta> {
-        json_exceeds(self, MAX_UNSHARED_BYTES).then(|| SnapshotMeta {
+        // The simulation's small databases need a lower threshold to share their metas.
+        let max_unshared_bytes = if is_planted("share-small-metas") { 256 } else { MAX_UNSHARED_BYTES };
+        json_exceeds(self, max_unshared_bytes).then(|| SnapshotMeta {
             format: LAYERED_VERSION,
             tables: Vec::new(),
             views: Vec::new(),

@@ -16,6 +16,7 @@ use crate::write::checklist::Checklist;
 use crate::write::layers::LayerWriter;
 use crate::write::references::References;
 use bytes::Bytes;
+use coffer_stdx::simulation::is_planted;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -50,7 +51,10 @@ pub struct Sharing<'a> {
 impl<'a> Sharing<'a> {
     /// Sharing with the default sizes.
     pub fn new(meta: &'a SnapshotMeta, bases: &'a BaseContents, ancestors: &'a [SnapshotId]) -> Sharing<'a> {
-        Sharing { meta, bases, ancestors, plain_bytes: 32 << 10, inline_bytes: 4 << 10 }
+        // The simulation's small databases need lower thresholds to share anything.
+        let plain_bytes = if is_planted("share-small-manifests") { 0 } else { 32 << 10 };
+        let inline_bytes = if is_planted("pack-small-layers") { 64 } else { 4 << 10 };
+        Sharing { meta, bases, ancestors, plain_bytes, inline_bytes }
     }
 
     pub(super) fn applies_to(&self, info: &SnapshotInfo) -> bool {

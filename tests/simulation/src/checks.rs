@@ -33,6 +33,8 @@ checks! {
     PartitionDropped 50 0 "a partition was dropped",
     DatabaseDropped 30 0 "a scheduled database was dropped",
     SnapshotRestored 5 10 "a snapshot restores",
+    LayersRestored 12 0 "a snapshot with metadata packs restores",
+    CarriedRestored 15 0 "a snapshot with carried partitions restores",
     PointRestored 5 10 "a listed point restores",
     AnyTime 10 15 "a time outside the listed points is restored or refused as documented",
     Shortfall 200 0 "a restore that ends before its time warns",

@@ -14,6 +14,7 @@ use coffer_proto::ids::{PartitionId, TabletId};
 use coffer_proto::v1;
 use coffer_repo::{BaseContents, Content, PackId, PartitionSummary, Repository, SnapshotId, SnapshotInfo, Tally};
 use coffer_stdx::Result;
+use coffer_stdx::simulation::is_planted;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -152,7 +153,9 @@ impl Candidates {
         };
         let mut unchanged: Vec<_> = job.loaded_partitions().map(|found| found.1).filter(is_unchanged).collect();
         let tablets: usize = unchanged.iter().map(|partition| partition.tablets.len()).sum();
-        if tablets < MIN_CARRIED_TABLETS || state.rules < feature_version::SHARED_METADATA {
+        // The simulation's small databases need a lower threshold to carry anything over.
+        let min_tablets = if is_planted("carry-few-tablets") { 1 } else { MIN_CARRIED_TABLETS };
+        if tablets < min_tablets || state.rules < feature_version::SHARED_METADATA {
             unchanged.clear();
         }
         Candidates { history, restored, unchanged: unchanged.iter().map(|partition| partition.id.0).collect() }

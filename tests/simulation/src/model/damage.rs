@@ -1,6 +1,7 @@
 //! The objects that the test has damaged, and what depends on them.
 
 use super::Model;
+use super::format::mirror_of;
 use super::snapshots::Snapshot;
 use std::fmt;
 
@@ -59,6 +60,12 @@ impl Model {
         self.damage
             .iter()
             .filter(move |one| one.repository == repository && one.until_ms.is_none_or(|until| until >= since_ms))
+    }
+
+    /// Whether the damage is in one copy of a snapshot's metadata pack, and the other has been intact since `since_ms`.
+    pub(crate) fn is_mirrored(&self, damage: &Damage, snapshot: &Snapshot, since_ms: u64) -> bool {
+        snapshot.sharing.layer_packs.contains(&damage.path)
+            && self.damage_in(damage.repository, since_ms).all(|other| other.path != mirror_of(&damage.path))
     }
 
     /// The latest of those in a snapshot.
@@ -131,6 +138,7 @@ impl Model {
     }
 
     /// Damage in a snapshot that a cluster's verification had reported by `at_ms`, and that is still there.
+    /// Metadata packs are left out, because a snapshot is whole while either copy has each of its layers.
     pub(crate) fn known_damage_of(&self, snapshot: &Snapshot, cluster: &str, at_ms: u64) -> Option<&Damage> {
         let is_known = |report: &Report| {
             report.cluster == cluster
@@ -138,6 +146,7 @@ impl Model {
                 && (snapshot.written_ms..=at_ms).contains(&report.seen_ms)
         };
         self.damage_in(snapshot.repository, u64::MAX)
+            .filter(|damage| !snapshot.sharing.layer_packs.contains(&damage.path))
             .find(|damage| snapshot.needs.contains(&damage.path) && damage.reports.iter().any(is_known))
     }
 
@@ -153,8 +162,12 @@ impl Model {
         let is_covered = |damage: &Damage, snapshot: &Snapshot| {
             // Damaged metadata hides the objects that it names.
             let is_hidden = |is_beside: &dyn Fn(&String) -> bool| {
-                self.damage_in(repository, began_ms)
-                    .any(|other| other.path != damage.path && !other.is_in_pack() && is_beside(&other.path))
+                let hides_files = |other: &Damage| {
+                    let is_in_layers = |one: &Damage| snapshot.sharing.layer_packs.contains(&one.path);
+                    is_in_layers(other) && !is_in_layers(damage) && !self.is_mirrored(other, snapshot, began_ms)
+                };
+                let mut others = self.damage_in(repository, began_ms).filter(|other| other.path != damage.path);
+                others.any(|other| (!other.is_in_pack() || hides_files(other)) && is_beside(&other.path))
             };
             if snapshot.needs.contains(&damage.path) {
                 return !is_hidden(&|path| snapshot.needs.contains(path));

@@ -5,6 +5,11 @@
 use anyhow::{Context, Result, ensure};
 use prost::Message;
 use serde_json::Value;
+use std::collections::BTreeSet;
+use std::io::Read;
+
+/// The number in the name of the layered part that holds a meta instead of tablets.
+const CATALOG_PART: &str = ".4294967294.";
 
 /// A cluster id and a database id. A database that is dropped and created again gets another id.
 pub(crate) type Source = (String, u64);
@@ -44,6 +49,8 @@ struct Body {
 
 #[derive(Message)]
 struct Tablet {
+    #[prost(uint64, tag = "1")]
+    id: u64,
     #[prost(message, repeated, tag = "6")]
     rowsets: Vec<Rowset>,
 }
@@ -60,17 +67,57 @@ struct File {
     pack: Vec<u8>,
 }
 
-impl Body {
-    fn packs(&self) -> impl Iterator<Item = String> {
-        self.tablets.iter().flat_map(|tablet| &tablet.rowsets).flat_map(|rowset| &rowset.files).map(|file| {
-            let id = hex::encode(&file.pack[..16]);
-            let (prefix, folder) = (&id[..16], &id[16..18]);
-            match file.pack.len() {
-                16 => format!("packs/{prefix}/{folder}/{id}"),
-                _ => format!("archive/{prefix}/packs/{folder}/{id}a"),
-            }
-        })
+#[derive(Message)]
+struct Layered {
+    #[prost(message, repeated, tag = "3")]
+    layers: Vec<Layer>,
+    #[prost(bytes, optional, tag = "4")]
+    inline: Option<Vec<u8>>,
+    #[prost(bytes, tag = "5")]
+    blake3: Vec<u8>,
+}
+
+#[derive(Message)]
+struct Layer {
+    #[prost(bytes, tag = "1")]
+    blake3: Vec<u8>,
+    #[prost(bytes, tag = "2")]
+    pack: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    offset: u64,
+    #[prost(uint64, tag = "4")]
+    length: u64,
+}
+
+/// What a manifest part lists.
+#[derive(Debug, Default)]
+pub(super) struct Part {
+    pub(super) tablets: BTreeSet<u64>,
+    /// The packs of its files.
+    pub(super) packs: Vec<String>,
+    /// Both copies of the packs of its layers.
+    pub(super) layer_packs: Vec<String>,
+}
+
+fn pack_path(pack: &[u8]) -> String {
+    let id = hex::encode(&pack[..16]);
+    let (prefix, folder) = (&id[..16], &id[16..18]);
+    match pack.len() {
+        16 => format!("packs/{prefix}/{folder}/{id}"),
+        _ => format!("archive/{prefix}/packs/{folder}/{id}a"),
     }
+}
+
+/// The other copy of a metadata pack.
+pub(super) fn mirror_of(path: &str) -> String {
+    let mut id = hex::decode(&path[path.len() - 32..]).expect("the path of a pack");
+    id[8] ^= 1;
+    pack_path(&id)
+}
+
+fn packs_of(tablets: &[Tablet]) -> Vec<String> {
+    let files = tablets.iter().flat_map(|tablet| &tablet.rowsets).flat_map(|rowset| &rowset.files);
+    files.map(|file| pack_path(&file.pack)).collect()
 }
 
 fn text(value: &Value) -> Result<String> {
@@ -96,15 +143,62 @@ pub(super) fn info(content: &[u8]) -> Result<(Info, Vec<String>)> {
     Ok((info, files.map(path).collect::<Result<_>>()?))
 }
 
-pub(super) fn packs_of_part(content: &[u8]) -> Result<Vec<String>> {
-    ensure!(content.starts_with(b"CFRMANI\n\x01"), "the model reads only manifest parts of version 1");
-    let (mut rest, mut packs) = (&content[16..], Vec::new());
+/// Decodes messages that each follow their length.
+fn messages<M: Message + Default>(mut rest: &[u8]) -> Result<Vec<M>> {
+    let mut all = Vec::new();
     while let Some(length) = rest.split_off(..4) {
-        let record =
-            rest.split_off(..u32::from_le_bytes(length.try_into()?) as usize).context("a record is cut off")?;
-        packs.extend(Body::decode(record)?.packs());
+        let message = rest.split_off(..u32::from_le_bytes(length.try_into()?) as usize);
+        all.push(M::decode(message.context("a record is cut off")?)?);
     }
-    Ok(packs)
+    Ok(all)
+}
+
+pub(super) fn is_plain_part(content: &[u8]) -> bool {
+    content.starts_with(b"CFRMANI\n\x01")
+}
+
+/// `pack` gives the content of a pack in the part's repository.
+pub(super) fn part<'a>(path: &str, content: &[u8], pack: impl Fn(&str) -> Option<&'a [u8]>) -> Result<Part> {
+    let (mut layer_packs, body) = (Vec::new(), content.get(16..).context("no header")?);
+    let tablets = if is_plain_part(content) {
+        Vec::from_iter(messages::<Body>(body)?.into_iter().flat_map(|record| record.tablets))
+    } else {
+        ensure!(content.starts_with(b"CFRMANI\n\x03"), "the model reads only manifest parts of versions 1 and 3");
+        let layered = Layered::decode(body)?;
+        layer_packs.extend(layered.layers.iter().flat_map(Layer::copies));
+        let content = layered.expand(pack)?;
+        if path.contains(CATALOG_PART) { Vec::new() } else { messages(&content)? }
+    };
+    Ok(Part { tablets: tablets.iter().map(|tablet| tablet.id).collect(), packs: packs_of(&tablets), layer_packs })
+}
+
+impl Layer {
+    fn copies(&self) -> [String; 2] {
+        let path = pack_path(&self.pack);
+        [mirror_of(&path), path]
+    }
+
+    /// Its bytes, from either copy.
+    fn frame<'a>(&self, pack: impl Fn(&str) -> Option<&'a [u8]>) -> Result<&'a [u8]> {
+        let (copies, range) = (self.copies(), self.offset as usize..(self.offset + self.length) as usize);
+        let mut frames = copies.iter().filter_map(|path| pack(path)?.get(range.clone()));
+        let intact = frames.find(|frame| blake3::hash(frame) == self.blake3[..]);
+        intact.with_context(|| format!("neither of {copies:?} has its layer"))
+    }
+}
+
+impl Layered {
+    /// Each frame has the result of the one before it as its dictionary.
+    fn expand<'a>(&self, pack: impl Fn(&str) -> Option<&'a [u8]>) -> Result<Vec<u8>> {
+        let frames = self.layers.iter().map(|layer| layer.frame(&pack)).collect::<Result<Vec<_>>>()?;
+        let mut content = Vec::new();
+        for frame in frames.into_iter().chain(self.inline.as_deref()) {
+            let earlier = std::mem::take(&mut content);
+            zstd::stream::read::Decoder::with_ref_prefix(frame, &earlier)?.read_to_end(&mut content)?;
+        }
+        ensure!(blake3::hash(&content) == self.blake3[..], "the layers give another content than the part names");
+        Ok(content)
+    }
 }
 
 pub(super) fn record(content: &[u8]) -> Result<Record> {
@@ -116,7 +210,7 @@ pub(super) fn record(content: &[u8]) -> Result<Record> {
         source: source(segment)?,
         start_ms: segment["start_ms"].as_u64().context("no start_ms")?,
         previous: json["previous"]["segment"].as_str().map(|prefix| format!("archive/{prefix}/")),
-        packs: body.packs().collect(),
+        packs: packs_of(&body.tablets),
     })
 }
 

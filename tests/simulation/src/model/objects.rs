@@ -2,7 +2,8 @@
 
 use super::Model;
 use super::cipher::MasterKey;
-use super::format::{self, Info, Record};
+use super::format::{self, Info, Part, Record};
+use super::snapshots::Sharing;
 use anyhow::{Context, Result};
 use std::collections::BTreeSet;
 
@@ -66,22 +67,39 @@ impl Model {
         self.objects.entry(repository).or_default().insert(path.to_owned(), object);
         self.end_damage(repository, path, at_ms);
         self.observe_snapshot(repository, path, true, at_ms);
-        if let Some(((info, needs), snapshot)) = info.zip(self.snapshot_at(repository, path)) {
-            (snapshot.info, snapshot.needs) = (info, needs);
+        if let Some((read, snapshot)) = info.zip(self.snapshot_at(repository, path)) {
+            (snapshot.info, snapshot.needs, snapshot.sharing) = read;
         }
         Ok(())
     }
 
-    /// An info, and all objects that its snapshot needs.
-    fn read_info(&self, repository: &str, path: &str, content: &[u8]) -> Result<(Info, BTreeSet<String>)> {
+    /// An info, all objects that its snapshot needs, and what it shares with its bases.
+    fn read_info(&self, repository: &str, path: &str, content: &[u8]) -> Result<(Info, BTreeSet<String>, Sharing)> {
         let (info, files) = format::info(content)?;
-        let mut needs = BTreeSet::from([path.to_owned()]);
-        for part in files.iter().filter(|file| file.contains("/__manifest_")) {
-            let stored = self.object(repository, part).with_context(|| format!("{part} was never written"))?;
-            needs.extend(format::packs_of_part(&stored.content)?);
+        let (mut needs, mut sharing) = (BTreeSet::from([path.to_owned()]), Sharing::default());
+        let uploaded = self.uploaded_tablets(repository, path)?;
+        for file in files.iter().filter(|file| file.contains("/__manifest_")) {
+            let part = self.read_part(repository, file)?;
+            sharing.has_carried_tablets |= !part.tablets.is_subset(&uploaded);
+            sharing.layer_packs.extend(part.layer_packs.iter().cloned());
+            needs.extend(part.packs.into_iter().chain(part.layer_packs));
         }
         needs.extend(files);
-        Ok((info, needs))
+        Ok((info, needs, sharing))
+    }
+
+    fn read_part(&self, repository: &str, path: &str) -> Result<Part> {
+        let content = |path: &str| self.object(repository, path).map(|object| &object.content[..]);
+        format::part(path, content(path).with_context(|| format!("{path} was never written"))?, content)
+    }
+
+    /// The tablets in the plain parts beside an info. Backends upload those, and layered parts may replace them.
+    fn uploaded_tablets(&self, repository: &str, info: &str) -> Result<BTreeSet<u64>> {
+        let (folder, mut tablets) = (String::from_iter(info.split_inclusive('/').take(1)), BTreeSet::new());
+        for (path, _) in self.objects_in(repository, &folder).filter(|(_, one)| format::is_plain_part(&one.content)) {
+            tablets.extend(self.read_part(repository, path)?.tablets);
+        }
+        Ok(tablets)
     }
 
     pub(crate) fn observe_lock(&mut self, repository: &'static str, path: &str, until_ms: u64) {

@@ -14,6 +14,15 @@ pub(crate) struct Hold {
     pub(crate) until_ms: Option<u64>,
 }
 
+/// What a snapshot with layered parts takes from its bases.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Sharing {
+    /// Both copies of the metadata packs that it needs.
+    pub(crate) layer_packs: BTreeSet<String>,
+    /// It lists tablets that no backend has uploaded to its folder. That says nothing about a copy.
+    pub(crate) has_carried_tablets: bool,
+}
+
 /// One stay of a snapshot's info in a repository. A copy is another one with the same label.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Snapshot {
@@ -28,6 +37,7 @@ pub(crate) struct Snapshot {
     pub(crate) needs: BTreeSet<String>,
     /// One of those that Coffer deleted while the snapshot was whole.
     pub(crate) deleted_need: Option<String>,
+    pub(crate) sharing: Sharing,
     /// Another repository had it first.
     pub(crate) is_copy: bool,
     /// Its backup or copy was reported FINISHED.

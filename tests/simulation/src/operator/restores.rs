@@ -209,10 +209,22 @@ impl Operator<'_> {
                 );
                 self.model().latest(restore.access.repository, &restore.label).expect("a known snapshot").tables =
                     Some(found);
+                self.count_sharing(&restore.label);
             }
         }
         restore.expected.check().passed();
         Ok(())
+    }
+
+    /// Counts what a snapshot that has given the right rows takes from its bases.
+    fn count_sharing(&self, label: &str) {
+        let sharing = self.model().original(label).expect("a known snapshot").sharing.clone();
+        if !sharing.layer_packs.is_empty() {
+            Check::LayersRestored.passed();
+        }
+        if sharing.has_carried_tablets {
+            Check::CarriedRestored.passed();
+        }
     }
 
     async fn judge_refusal(&self, restore: &Restore, why: &str) -> Result<()> {
@@ -260,11 +272,11 @@ impl Operator<'_> {
         why: &str,
     ) -> Result<()> {
         let stored = self.model().find(snapshot.repository, &snapshot.label).cloned().expect("a known snapshot");
-        let damage = self
-            .model()
-            .damage_in(stored.repository, sent_ms)
-            .find(|damage| stored.needs.contains(&damage.path) && damage.from_ms >= stored.vouched_ms)
-            .cloned();
+        let damage = {
+            let model = self.model();
+            let mut needed = model.damage_in(stored.repository, sent_ms).filter(|one| stored.needs.contains(&one.path));
+            needed.find(|one| one.from_ms >= stored.vouched_ms && !model.is_mirrored(one, &stored, sent_ms)).cloned()
+        };
         if !stored.is_whole() || stored.written_ms > sent_ms {
             check.excuse("its snapshot was being removed");
         } else if let Some(damage) = damage {

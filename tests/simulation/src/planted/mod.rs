@@ -4,6 +4,7 @@
 //! replies. The last six are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
 
 pub(crate) mod store;
+pub(crate) mod thresholds;
 
 use clap::ValueEnum;
 use std::fmt;
@@ -54,6 +55,8 @@ pub(crate) enum Plant {
     NothingToCheck,
     /// Deleting a snapshot also deletes the packs that others share.
     DeletionTakesSharedPacks,
+    /// Deleting a snapshot also deletes the mirrors of the layers that others share.
+    DeletionTakesSharedLayers,
     /// Deleters do not see the leases of restores and attachments.
     LeasesIgnored,
     /// A copy leaves out the archive's records with changes.
@@ -93,6 +96,7 @@ pub(crate) fn active() -> Option<Plant> {
 pub(crate) fn is_planted(fault: &str) -> bool {
     let applies = |plant: &Plant| *plant != Plant::SurveyReadsNothing || COMPARES_SURVEYS.load(Ordering::Relaxed);
     active().filter(applies).is_some_and(|plant| plant.to_string() == fault)
+        || thresholds::is_lowered(fault)
         || fault == "full-survey" && READS_WHOLE_HISTORY.load(Ordering::Relaxed)
 }
 
@@ -123,7 +127,7 @@ impl Plant {
             Plant::RepairDoesNothing => "repair",
             Plant::DrillSkipsComparison | Plant::DrillIgnoresValues => "drills",
             Plant::NothingToCheck => "coverage",
-            Plant::DeletionTakesSharedPacks => "deletion",
+            Plant::DeletionTakesSharedPacks | Plant::DeletionTakesSharedLayers => "deletion",
             Plant::LeasesIgnored => "leases",
             Plant::PacksUnlocked => "locks",
             Plant::ReplicaKeepsStagedRows => "leftovers",

@@ -26,9 +26,10 @@ pub(crate) fn deletes_with(
 ) -> Option<String> {
     let (root, rest) = path.split_once("/__ss_").filter(|_| path.contains("/__info_"))?;
     match active()? {
-        Plant::DeletionTakesSharedPacks => {
+        plant @ (Plant::DeletionTakesSharedPacks | Plant::DeletionTakesSharedLayers) => {
+            let folder = if plant == Plant::DeletionTakesSharedLayers { "/ff" } else { "" };
             let info: serde_json::Value = serde_json::from_slice(info).ok()?;
-            Some(format!("{root}/packs/{}", info["pack_prefix"].as_str()?))
+            Some(format!("{root}/packs/{}{folder}", info["pack_prefix"].as_str()?))
         }
         Plant::DamageExpiresSnapshots if has_damage => {
             let schedule = format!("/__ss_{}_", rest.split_once('_')?.0);

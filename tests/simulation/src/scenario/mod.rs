@@ -8,6 +8,7 @@ use crate::faults::Faults;
 use crate::model::DAY_MS;
 use crate::operator::{LeaderFault, Operator, Step, migrations};
 use crate::os::{bucket, clock, events};
+use crate::planted::thresholds;
 use crate::random::Random;
 use crate::trace;
 use crate::world::World;
@@ -47,6 +48,9 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.links {
         return Box::pin(crate::links::run(root, seed)).await;
     }
+    let ending = if days > 0 { Ending::Year } else { Ending::of(seed) };
+    // The test forges wrong rows in a `__meta_` object.
+    trace::note(format_args!("the low thresholds are {:?}", thresholds::lower(seed, ending != Ending::WrongRows)));
     let world = World::new(root, days > 0, &random)?;
     if arguments.fail_overs {
         return fail_over(&world, if seed.is_multiple_of(2) { LeaderFault::Frozen } else { LeaderFault::CutOff }).await;
@@ -57,7 +61,6 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let operators = world.clusters.each_ref().map(|cluster| Operator::new(&world, cluster, true));
         return Box::pin(migrations::run(&operators, &mut faults.without_damage())).await;
     }
-    let ending = if days > 0 { Ending::Year } else { Ending::of(seed) };
     if ending == Ending::LostTablets {
         faults = faults.without_clock_steps();
     }
