@@ -196,6 +196,8 @@ impl<'a> Faults<'a> {
         let holds_data = |path: &str| ["/packs/", "/__ss_", "/records/"].iter().any(|part| path.contains(part));
         let objects = bucket.list("").into_iter().filter(|object| object.bytes > 0 && holds_data(&object.path));
         if let Some(object) = self.random.any(objects) {
+            // The info of an unfinished job could be lost without a trace, so only an ending loses infos.
+            let is_lost = is_lost && !object.path.contains("/__info_");
             self.world.damage(repository, object.path.trim_start_matches(&folder_of(repository)), is_lost);
         }
     }

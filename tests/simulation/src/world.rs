@@ -10,6 +10,7 @@ use crate::random::{self, Random};
 use crate::{sql, trace};
 use anyhow::Result;
 use std::cell::{Cell, RefCell, RefMut};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
@@ -141,18 +142,25 @@ impl World {
         self.model().storms.calm_for_ms(clock::true_ms())
     }
 
-    /// Loses an object, or flips one of its bits. An info is never lost, because that is the same as dropping it.
+    /// Loses an object, or flips one of its bits.
     pub(crate) fn damage(&self, repository: &'static str, path: &str, is_lost: bool) {
-        let (path, is_lost) = (path.to_owned(), is_lost && !path.contains("/__info_"));
-        spoil(repository, &(folder_of(repository) + &path), is_lost);
-        self.model().damage.push(Damage {
+        spoil(repository, &(folder_of(repository) + path), is_lost);
+        self.model().observe_damage(Damage {
             repository,
-            path,
+            path: path.to_owned(),
             is_lost,
             from_ms: clock::true_ms(),
             until_ms: None,
             reports: Vec::new(),
         });
+    }
+
+    /// Loses an object. Returns a function that puts it back, as from an older version in the bucket.
+    pub(crate) fn misplace(&self, repository: &'static str, path: &str) -> Result<impl FnOnce() -> Result<()> + use<>> {
+        let (bucket, key) = (bucket::named(repository), folder_of(repository) + path);
+        let content = bucket.get(&key, None)?;
+        self.damage(repository, path, true);
+        Ok(move || Ok(bucket.put(&key, content.into(), Default::default(), Ipv4Addr::UNSPECIFIED).map(drop)?))
     }
 
     /// Damages or deletes a batch of each repository's index, if it has one.

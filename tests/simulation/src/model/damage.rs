@@ -1,7 +1,7 @@
 //! The objects that the test has damaged, and what depends on them.
 
 use super::Model;
-use super::format::mirror_of;
+use super::format::{Source, is_health_record, mirror_of};
 use super::snapshots::Snapshot;
 use std::fmt;
 
@@ -17,10 +17,11 @@ pub(crate) struct Damage {
     pub(crate) reports: Vec<Report>,
 }
 
-/// A verification has said that the damage affects a snapshot.
+/// A verification or a retention pass has found that the damage affects a snapshot, or else a segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub(crate) cluster: &'static str,
+    /// Empty for a segment.
     pub(crate) label: String,
     pub(crate) seen_ms: u64,
 }
@@ -49,6 +50,27 @@ impl fmt::Display for Damage {
 }
 
 impl Model {
+    pub(crate) fn observe_damage(&mut self, damage: Damage) {
+        // The repository's knowledge of earlier damage is in its health records.
+        if is_health_record(&damage.path) {
+            self.damage
+                .iter_mut()
+                .filter(|one| one.repository == damage.repository)
+                .for_each(|one| one.reports.clear());
+        }
+        self.damage.push(damage);
+    }
+
+    /// The latest damage to an object.
+    pub(crate) fn damage_at(&mut self, repository: &str, path: &str) -> &mut Damage {
+        self.damage.iter_mut().rfind(|one| one.repository == repository && one.path == path).expect("a damaged object")
+    }
+
+    /// Whether a repository's verification results were unreadable at that time.
+    pub(super) fn had_damaged_results(&self, repository: &str, at_ms: u64) -> bool {
+        self.damage_in(repository, at_ms).any(|one| is_health_record(&one.path) && one.from_ms < at_ms)
+    }
+
     pub(super) fn end_damage(&mut self, repository: &str, path: &str, at_ms: u64) {
         for damage in self.damage.iter_mut().filter(|one| one.repository == repository && one.path == path) {
             damage.until_ms.get_or_insert(at_ms);
@@ -148,6 +170,36 @@ impl Model {
         self.damage_in(snapshot.repository, u64::MAX)
             .filter(|damage| !snapshot.sharing.layer_packs.contains(&damage.path))
             .find(|damage| snapshot.needs.contains(&damage.path) && damage.reports.iter().any(is_known))
+    }
+
+    /// Damage in any snapshot or segment of a database that a cluster has learnt by `at_ms`, and that is still there.
+    /// The cluster may forget what it learnt before a metadata import, or before it dropped the repository.
+    pub(crate) fn known_damage_in_history(
+        &self,
+        repository: &str,
+        source: &Source,
+        cluster: &str,
+        at_ms: u64,
+    ) -> Option<&Damage> {
+        let statement = format!("DROP REPOSITORY {repository}");
+        let drops = self.sent(cluster, &statement, 0).into_iter().filter(|one| one.text == statement);
+        let forgotten_ms = drops.map(|one| one.sent_ms).chain(self.imported_ms.get(cluster).copied()).max();
+        let is_remembered = |damage: &&Damage| {
+            let mut own = damage.reports.iter().filter(|report| report.cluster == cluster);
+            own.any(|report| Some(report.seen_ms) > forgotten_ms && report.seen_ms <= at_ms)
+        };
+        let whole = self.snapshots.iter().filter(|one| one.repository == repository && one.is_whole());
+        let in_snapshots =
+            whole.filter(|one| one.info.source == *source).filter_map(|one| self.known_damage_of(one, cluster, at_ms));
+        let mut segments = self.segments(repository);
+        segments.retain(|one| {
+            one.head.source == *source
+                && one.object.removed_ms.is_none()
+                && !self.has_had(repository, &format!("{}expired", one.folder), 0)
+        });
+        let lasting = self.damage_in(repository, u64::MAX);
+        let in_segments = lasting.filter(|damage| segments.iter().any(|one| damage.path.starts_with(one.folder)));
+        in_snapshots.chain(in_segments).find(is_remembered)
     }
 
     /// The damage that a full verification must find if it began at `began_ms`.

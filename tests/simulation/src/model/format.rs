@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 use prost::Message;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
 /// The number in the name of the layered part that holds a meta instead of tablets.
@@ -22,6 +22,8 @@ pub(crate) struct Info {
     /// By the leader's clock.
     pub(crate) taken_ms: u64,
     pub(crate) is_partial: bool,
+    /// The version of each partition, by its id.
+    pub(crate) versions: BTreeMap<u64, u64>,
     /// If some rows could not be counted, the label of the last snapshot whose rows were.
     pub(crate) baseline: Option<String>,
 }
@@ -131,7 +133,12 @@ fn source(json: &Value) -> Result<Source> {
 /// Also returns the paths of the meta and the manifest parts.
 pub(super) fn info(content: &[u8]) -> Result<(Info, Vec<String>)> {
     let json: Value = serde_json::from_slice(content)?;
+    ensure!(json["tables_zstd"].is_null(), "the model does not read compressed tables");
+    let tables = json["tables"].as_array().into_iter().flatten();
+    let partitions = tables.filter_map(|table| table["partitions"].as_array()).flatten();
+    let version = |one: &Value| one["id"].as_u64().zip(one["version"].as_u64()).context("a partition has no version");
     let info = Info {
+        versions: partitions.map(version).collect::<Result<_>>()?,
         database: text(&json["database"])?,
         source: source(&json)?,
         taken_ms: json["backup_time_ms"].as_u64().context("no backup_time_ms")?,
@@ -212,6 +219,10 @@ pub(super) fn record(content: &[u8]) -> Result<Record> {
         previous: json["previous"]["segment"].as_str().map(|prefix| format!("archive/{prefix}/")),
         packs: packs_of(&body.tablets),
     })
+}
+
+pub(crate) fn is_health_record(path: &str) -> bool {
+    path.strip_prefix("verification/").is_some_and(|name| !name.contains('.'))
 }
 
 /// The labels of the snapshots that a health record calls verified.

@@ -82,6 +82,8 @@ pub(crate) struct Model {
     /// When a backend of each cluster last lost its disk.
     pub(crate) disk_lost_ms: BTreeMap<&'static str, u64>,
     pub(crate) has_rolled_back: bool,
+    /// When each cluster last imported its metadata.
+    imported_ms: BTreeMap<&'static str, u64>,
     /// The most by which any frontend's clock has been wrong.
     pub(crate) clock_error_ms: u64,
     /// A frontend's clock has been wrong in a way that Coffer cannot tell from the passing of time.
@@ -115,9 +117,10 @@ impl Model {
     }
 
     /// A cluster goes back to its export: open changes may be kept, and policies that were replaced since apply again.
-    pub(crate) fn lose_metadata(&mut self, cluster: &str, exported_ms: u64, now_ms: u64) {
+    pub(crate) fn lose_metadata(&mut self, cluster: &'static str, exported_ms: u64, now_ms: u64) {
         self.storms.interrupt(now_ms);
         self.has_rolled_back = true;
+        self.imported_ms.insert(cluster, now_ms);
         let own = self.databases.iter_mut().filter(|database| database.cluster == cluster);
         own.filter(|database| database.in_doubt().is_some()).for_each(|database| database.confirm(now_ms));
         let own = self.schedules.values_mut().filter(|schedule| schedule.cluster == cluster);

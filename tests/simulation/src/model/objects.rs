@@ -53,7 +53,7 @@ impl Model {
         };
         let record = path.contains("/records/").then(|| format::record(&content)).transpose()?;
         let info = path.contains("/__info_").then(|| self.read_info(repository, path, &content)).transpose()?;
-        if path.starts_with("verification/") && !path.contains("/unconfirmed.") && !path.contains("/rewrite.") {
+        if format::is_health_record(path) {
             for label in format::verified(&content)? {
                 self.verified_ms.entry((repository, label)).or_insert(at_ms);
             }
@@ -107,6 +107,10 @@ impl Model {
     }
 
     pub(crate) fn observe_removal(&mut self, repository: &'static str, path: &str, at_ms: u64) {
+        // The drop of a snapshot without an info deletes none, so it takes effect with the first other object.
+        if let Some(info) = self.lost_info_dropped_with(repository, path) {
+            self.observe_removal(repository, &info, at_ms);
+        }
         let object = self.objects.entry(repository).or_default().entry(path.to_owned()).or_default();
         object.removed_ms = Some(at_ms);
         // A replaced key object has a locked copy.
@@ -117,6 +121,27 @@ impl Model {
         self.observe_snapshot(repository, path, false, at_ms);
         let whole = self.snapshots.iter_mut().filter(|one| one.repository == repository && one.is_whole());
         whole.filter(|one| one.needs.contains(path)).for_each(|one| one.deleted_need = Some(path.to_owned()));
+    }
+
+    /// The lost info of a snapshot that needs this other object, and that the operator has asked to drop.
+    fn lost_info_dropped_with(&self, repository: &str, path: &str) -> Option<String> {
+        let mut lost = self.damage_in(repository, u64::MAX).filter(|one| one.is_lost && one.is_in_info());
+        let is_dropped = |info: &String| {
+            let mut dropped = self.snapshots.iter().filter(|one| one.repository == repository && one.drop_sent());
+            info != path && dropped.any(|one| one.needs.contains(info) && one.needs.contains(path))
+        };
+        lost.find(|damage| is_dropped(&damage.path)).map(|damage| damage.path.clone())
+    }
+
+    /// The health records that a repository has now.
+    pub(crate) fn health_records(&self, repository: &str) -> Vec<String> {
+        let stored = self.objects_in(repository, "verification/").filter(|(_, one)| one.removed_ms.is_none());
+        stored.map(|(path, _)| path.clone()).filter(|path| format::is_health_record(path)).collect()
+    }
+
+    /// When the first of the objects whose paths begin with `start` was written.
+    pub(super) fn first_written_ms(&self, repository: &str, start: &str) -> Option<u64> {
+        self.objects_in(repository, start).map(|(_, one)| one.written_ms).filter(|ms| *ms > 0).min()
     }
 
     pub(crate) fn object(&self, repository: &str, path: &str) -> Option<&Object> {

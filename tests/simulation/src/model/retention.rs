@@ -2,6 +2,7 @@
 
 use super::damage::Damage;
 use super::history::{Database, Tables, has_rows};
+use super::objects::Segment;
 use super::policy::{KEEP_AFTER_LOSS_MS, Keep, Policy, Schedule};
 use super::snapshots::Snapshot;
 use super::{FAR_AHEAD_MS, MAX_SKEW_MS, Model};
@@ -97,6 +98,30 @@ impl Model {
             && !may_be_unconfirmed
     }
 
+    /// When a deleter began to remove a snapshot that was gone at `at_ms`.
+    fn doomed_ms(&self, snapshot: &Snapshot, at_ms: u64) -> u64 {
+        let marked_ms = self.first_written_ms(snapshot.repository, &format!("__ss_{}/__drop_", snapshot.label));
+        marked_ms.map_or(at_ms, |marked_ms| marked_ms.min(at_ms))
+    }
+
+    /// How many of the `later` snapshots, oldest first, a pass had to find damaged before it expired one at `at_ms`.
+    /// It reads the metadata of each successor and lists its packs, unless the newest has the same partition versions.
+    fn damaged_successors(&self, later: &[&Snapshot], at_ms: u64) -> usize {
+        let fails_check = |at: &usize| {
+            let (successor, newer) = (later[*at], &later[at + 1..]);
+            let is_evident = |damage: &Damage| {
+                let is_in_layers = successor.sharing.layer_packs.contains(&damage.path);
+                successor.needs.contains(&damage.path)
+                    && (!damage.is_in_pack() || (damage.is_lost && !is_in_layers))
+                    && !self.storms.may_linger(damage.from_ms, at_ms)
+                    && newer.iter().any(|one| damage.from_ms < one.written_ms)
+            };
+            newer.iter().all(|one| one.info.versions != successor.info.versions)
+                && self.damage_in(successor.repository, at_ms).any(is_evident)
+        };
+        (0..later.len()).take_while(fails_check).count()
+    }
+
     /// Why a schedule had to keep a snapshot that it removed, if it had to.
     fn reason_to_keep(&self, schedule: &Schedule, snapshot: &Snapshot, at_ms: u64) -> Option<Removal> {
         // A pass that has begun may still count a snapshot that is gone, and follow a policy that is replaced.
@@ -108,6 +133,13 @@ impl Model {
             let known = self.known_damage_of(other, schedule.cluster, at_ms);
             known.is_none_or(|damage| damage.reports.iter().any(|report| lingers(Some(report.seen_ms))))
         });
+        later.sort_by_key(|other| self.original(&other.label).map(|original| original.written_ms));
+        // After a metadata import, the numbers of the runs may give another order.
+        let damaged = match schedule.was_rolled_back {
+            true => 0,
+            false => self.damaged_successors(&later, self.doomed_ms(snapshot, at_ms)),
+        };
+        later.drain(..damaged);
         let contents = |one: &Snapshot| self.contents_of(&one.label).unwrap_or_default();
         let is_ahead = |one: &Snapshot| one.dated_ms > one.written_ms + FAR_AHEAD_MS;
         let dates: Vec<u64> = later.iter().filter(|other| !is_ahead(other)).map(|other| other.info.taken_ms).collect();
@@ -118,6 +150,7 @@ impl Model {
         let watches_losses = schedule.policies.iter().all(Policy::keeps_after_loss) && !schedule.was_rolled_back;
         if keeps.iter().all(|keep| schedule.keeps(keep, snapshot.info.taken_ms, &dates)) {
             return Some(match dates_are_right || keeps.iter().all(by_count) {
+                true if damaged > 0 => Removal::Forbidden("its successor is damaged"),
                 true => Removal::Forbidden("its policy keeps it"),
                 false => Removal::Excused("a snapshot has expired early under a wrong clock"),
             });
@@ -158,6 +191,9 @@ impl Model {
             _ if is_owed && snapshot.was_held_at(at_ms) => return Removal::Forbidden("it was held"),
             _ if snapshot.drop_sent() => Removal::Dropped,
             None => Removal::Forbidden("no schedule took it"),
+            Some(_) if self.had_damaged_results(snapshot.repository, self.doomed_ms(snapshot, at_ms)) => {
+                Removal::Forbidden("the verification results were unreadable")
+            }
             Some(_) if !self.knows_rivals_of(snapshot) => {
                 Removal::Excused("a snapshot has expired whose database the model does not know")
             }
@@ -175,6 +211,15 @@ impl Model {
             }
             removal => removal,
         }
+    }
+
+    /// The folder of a segment that began to expire while its repository's verification results were unreadable.
+    pub(crate) fn expired_without_results(&self, repository: &str) -> Option<&str> {
+        let is_forbidden = |segment: &Segment<'_>| {
+            let marked_ms = self.first_written_ms(repository, &format!("{}expired", segment.folder));
+            marked_ms.or(segment.object.removed_ms).is_some_and(|at_ms| self.had_damaged_results(repository, at_ms))
+        };
+        self.segments(repository).into_iter().find(is_forbidden).map(|segment| segment.folder)
     }
 
     /// Whether the model knows exactly which snapshots retention compares with this one.

@@ -153,6 +153,12 @@ impl Model {
         self.latest(repository, path.strip_prefix("__ss_")?.split_once('/')?.0)
     }
 
+    /// Whether a removal on full storage may have stopped after the info, without room for its drop marker. What it has
+    /// left is the same as a snapshot that has lost its info.
+    pub(crate) fn is_half_removed(&self, snapshot: &Snapshot) -> bool {
+        self.was_full_since(0) && !snapshot.exists() && !snapshot.marked
+    }
+
     /// Like [`Model::latest`], for reading.
     pub(crate) fn find(&self, repository: &str, label: &str) -> Option<&Snapshot> {
         self.snapshots.iter().rfind(|snapshot| snapshot.repository == repository && snapshot.label == label)

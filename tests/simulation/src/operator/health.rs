@@ -93,6 +93,24 @@ impl Verdict<'_> {
         Ok(())
     }
 
+    /// Known damage in any of the database's snapshots and segments counts, in the repositories that the row covers.
+    fn check_history(&self) -> Result<()> {
+        let (&Verdict { model, row, cluster, sent_ms, .. }, Some(backup)) = (self, self.backup()) else {
+            return Ok(());
+        };
+        let names = self.active().chain([row]).map(|one| &one["Repository"]).chain([&row["CopyRepository"]]);
+        let mut repositories = names.filter(|name| REPOSITORIES.contains(&name.as_str()));
+        let known =
+            repositories.find_map(|name| model.known_damage_in_history(name, &backup.info.source, cluster, sent_ms));
+        if let Some(known) = known {
+            ensure!(row["Verdict"] != "SAFE", "health: {known} is known to be damaged, but {row:?}");
+            if known.repository != backup.repository || !backup.needs.contains(&known.path) {
+                Check::HealthHistory.passed();
+            }
+        }
+        Ok(())
+    }
+
     fn check_age(&self) -> Result<()> {
         let Some(backup) = self.backup().and_then(|backup| self.model.original(&backup.label)) else { return Ok(()) };
         let (row, slack_ms) = (self.row, 2 * self.model.tolerance_ms() + ROUNDING_MS);
@@ -177,6 +195,7 @@ impl Operator<'_> {
             let verdict =
                 Verdict { model: &model, row: &row, cluster: self.cluster.name, database, schedules, sent_ms };
             verdict.check_damage()?;
+            verdict.check_history()?;
             verdict.check_age()?;
             let causes = Vec::from_iter(row["Cause"].split_terminator(','));
             ensure!(

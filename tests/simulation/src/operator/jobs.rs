@@ -65,6 +65,12 @@ impl Operator<'_> {
         Ok(Some(()))
     }
 
+    /// Like [`Operator::check_jobs`], but only for the verifications that are no drills.
+    pub(super) async fn check_verifications(&self) -> Result<()> {
+        let jobs = self.sql.rows("SHOW VERIFY").await?;
+        jobs.iter().filter(|job| job["Mode"] != "RESTORE").try_for_each(|job| self.check_job(Kind::Verification, job))
+    }
+
     /// Checks a job once, after it has ended.
     fn check_job(&self, kind: Kind, job: &Row) -> Result<()> {
         if !has_ended(job) || !self.checked_jobs.borrow_mut().insert(job["JobId"].clone()) {

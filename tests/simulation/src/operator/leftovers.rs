@@ -1,6 +1,6 @@
 //! What must hold once the faults have stopped: the invariants `liveness` and `leftovers`.
 
-use super::{Operator, PATIENCE_MS, Step, now};
+use super::{Operator, PATIENCE_MS, Step, now, tolerate};
 use crate::checks::Check;
 use crate::cluster::{Node, Role};
 use crate::os::{bucket, events};
@@ -147,8 +147,20 @@ impl Operator<'_> {
         .await
     }
 
+    /// PRUNE keeps these, because it cannot tell them from snapshots that have lost their info.
+    async fn drop_half_removed_snapshots(&self) -> Result<()> {
+        let snapshots = self.model().snapshots.clone();
+        for snapshot in snapshots.iter().filter(|one| self.model().is_half_removed(one)) {
+            if self.model().has_had(snapshot.repository, &format!("__ss_{}/__meta_", snapshot.label), now()) {
+                tolerate(self.drop_through(&self.sql, snapshot).await)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Without snapshots, PRUNE must leave nothing that grows with the repository's past.
     pub(crate) async fn check_emptied_repositories(&self) -> Result<()> {
+        self.drop_half_removed_snapshots().await?;
         for repository in REPOSITORIES {
             // The remains of an unfinished snapshot keep its segment, which the next PRUNE deletes.
             let objects = bucket::named(repository).list("");

@@ -33,7 +33,8 @@ impl Operator<'_> {
         }
         self.wait_for_jobs().await?;
         let path = self.random.any(snapshot.needs.iter().filter(|path| path.starts_with("packs/") == is_in_pack));
-        self.world.damage(repository, path.expect("a snapshot with rows has packs"), self.random.percent(30));
+        let path = path.expect("a snapshot with rows has packs");
+        self.world.damage(repository, path, self.random.percent(30) && !path.contains("/__info_"));
         // Listings give the start of a job in whole seconds.
         events::sleep(1_100).await;
         let what =

@@ -53,12 +53,17 @@ impl Operator<'_> {
         Access { repository, name: format!("{repository}_{}", self.new_name('o')) }
     }
 
+    /// Attaches a repository a second time, READ ONLY.
+    pub(super) async fn attach_read_only(&self, repository: &'static str) -> Result<Access> {
+        let (access, passphrase) = (self.new_reader(repository), self.world.passphrase.lock().await);
+        self.send(&self.repository_definition(&access, &passphrase)).await?;
+        Ok(access)
+    }
+
     /// Attaches a repository a second time, READ ONLY, and tries to write and to read through that.
     pub(super) async fn use_read_only(&self) -> Taken {
         let Some(snapshot) = self.any_snapshot_with_rows() else { return Ok(None) };
-        let (access, passphrase) = (self.new_reader(snapshot.repository), self.world.passphrase.lock().await);
-        self.send(&self.repository_definition(&access, &passphrase)).await?;
-        drop(passphrase);
+        let access = self.attach_read_only(snapshot.repository).await?;
         let (name, label) = (&access.name, &snapshot.label);
         let write = self.random.one_of([
             format!("BACKUP SNAPSHOT {}.refused TO {name}", self.any_database().1.name),

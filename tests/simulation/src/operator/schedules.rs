@@ -119,12 +119,23 @@ impl Operator<'_> {
         timing: &str,
         policy: Properties,
     ) -> Taken {
-        let (name, set) = (self.new_name('s'), list(policy.iter().filter(|(_, value)| !value.is_empty())));
+        self.create_named_schedule(&self.new_name('s'), subject, repository, timing, policy).await
+    }
+
+    pub(super) async fn create_named_schedule(
+        &self,
+        name: &str,
+        subject: &str,
+        repository: &'static str,
+        timing: &str,
+        policy: Properties,
+    ) -> Taken {
+        let set = list(policy.iter().filter(|(_, value)| !value.is_empty()));
         let zone_hours = policy.get("time_zone").map_or(Ok(0), |zone| zone[..3].parse())?;
         let (cluster, is_for_all) = (self.cluster.name, subject == "ALL DATABASES");
         let mut schedule = Schedule { cluster, repository, is_for_all, zone_hours, ..Schedule::default() };
         schedule.propose(policy, now());
-        self.model().schedules.insert(name.clone(), schedule);
+        self.model().schedules.insert(name.to_owned(), schedule);
         self.send(&format!("CREATE BACKUP SCHEDULE {name} FOR {subject} TO {repository} {timing} PROPERTIES ({set})"))
             .await
     }

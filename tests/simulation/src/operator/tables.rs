@@ -220,9 +220,13 @@ impl Operator<'_> {
     }
 
     pub(super) async fn insert_into(&self, kind: &str) -> Taken {
-        let Some(mut target) = self.target(kind).await? else { return Ok(None) };
-        let mut rows = self.new_rows();
-        if let Some(&(id, _)) = self.random.any(target.rows().iter()).filter(|_| kind == "stock") {
+        let Some(target) = self.target(kind).await? else { return Ok(None) };
+        self.load(target).await
+    }
+
+    pub(super) async fn load(&self, mut target: Target) -> Taken {
+        let (mut rows, has_unique_key) = (self.new_rows(), target.table.starts_with("stock"));
+        if let Some(&(id, _)) = self.random.any(target.rows().iter()).filter(|_| has_unique_key) {
             target.rows().retain(|row| row.0 != id);
             rows.push((id, self.next()));
         }
@@ -243,7 +247,11 @@ impl Operator<'_> {
     }
 
     pub(super) async fn delete(&self) -> Taken {
-        let Some(mut target) = self.any_target().await? else { return Ok(None) };
+        let Some(target) = self.any_target().await? else { return Ok(None) };
+        self.delete_from(target).await
+    }
+
+    pub(super) async fn delete_from(&self, mut target: Target) -> Taken {
         let Some(&(id, _)) = self.random.any(target.rows().iter()) else { return Ok(None) };
         let from = self.random.one_of([id, id / HIGH * HIGH]);
         target.rows().retain(|row| !(from..=id).contains(&row.0));

@@ -9,10 +9,11 @@ use crate::world::{REPOSITORIES, last_read_ms, repository_named};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 
-/// Whether an entry of a job's `Damage` is about this object. A record is reported by its segment.
+/// Whether an entry of a job's `Damage` is about this object. A record is reported by its segment, and a lost info
+/// with `*` for its hash.
 fn names(entry: &Value, damage: &Damage) -> bool {
     let object = entry["object"].as_str().unwrap_or_default();
-    object.split_once('/').is_some_and(|(_, path)| damage.path.starts_with(path))
+    object.split_once('/').is_some_and(|(_, path)| damage.path.starts_with(path.trim_end_matches('*')))
 }
 
 impl Operator<'_> {
@@ -58,14 +59,14 @@ impl Operator<'_> {
         let (repository, began_ms) = (repository_named(&job["Repository"]), self.began_ms(job)?);
         let (mut model, object) = (self.model(), entry["object"].as_str().unwrap_or_default());
         let labels: Vec<&str> = entry["snapshots"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        let is_removed =
-            |one: &Snapshot| !one.exists() && !one.marked && object.contains(&format!("/__ss_{}/", one.label));
+        let is_info_of = |one: &&Snapshot| object.contains(&format!("/__ss_{}/__info_", one.label));
         let is_it = |one: &&mut Damage| {
             one.repository == repository && one.until_ms.is_none_or(|ms| ms >= began_ms) && names(entry, one)
         };
         if let Some(damage) = model.damage.iter_mut().rfind(is_it) {
             // What is found through a READ ONLY repository is not recorded.
-            let recorded = labels.iter().filter(|_| job["Repository"] == repository);
+            let segment = damage.path.starts_with("archive/").then_some(&"");
+            let recorded = labels.iter().chain(segment).filter(|_| job["Repository"] == repository);
             damage.reports.extend(recorded.map(|label| Report {
                 cluster: self.cluster.name,
                 label: (*label).to_owned(),
@@ -78,10 +79,11 @@ impl Operator<'_> {
             && model.damage_in(repository, began_ms).any(|one| one.path.starts_with("__ss_"))
         {
             Check::DamageReal.excuse("a repaired pack stays suspect while a snapshot is unreadable");
-        } else if model.was_full_since(0) && object.contains("/__info_") && model.snapshots.iter().any(is_removed) {
+        } else if model.snapshots.iter().filter(is_info_of).any(|one| model.is_half_removed(one)) {
             model.has_other_damage = true;
             Check::DamageReal.excuse("it is the remains of a removal on full storage");
         } else if model.time_has_jumped()
+            && !object.contains("/__info_")
             && !labels.is_empty()
             && !labels.iter().any(|label| model.find(repository, label).is_some_and(|one| one.finished))
         {

@@ -119,6 +119,11 @@ impl Bucket {
         lock(&self.damage).insert(path.to_owned(), None);
     }
 
+    /// The paths of the objects that have vanished.
+    pub(crate) fn lost(&self) -> Vec<String> {
+        lock(&self.damage).iter().filter(|(_, at)| at.is_none()).map(|(path, _)| path.clone()).collect()
+    }
+
     pub(crate) fn has_damage(&self) -> bool {
         !lock(&self.damage).is_empty()
     }
@@ -168,7 +173,9 @@ impl Bucket {
             lock(&self.reads).insert(path.to_owned(), clock::true_ms());
         }
         let flipped = lock(&self.damage).get(path).and_then(|at| (*at)?.checked_sub(start));
-        if let Some(byte) = flipped.and_then(|at| bytes.get_mut(at as usize)) {
+        if let Some(byte) =
+            flipped.filter(|_| !planted::store::hides_flip(path)).and_then(|at| bytes.get_mut(at as usize))
+        {
             *byte ^= 1;
         }
         Ok(bytes)
@@ -180,7 +187,7 @@ impl Bucket {
     }
 
     /// Also hides a locked object, as a delete marker does in S3.
-    pub(super) fn delete(&self, path: &str, recursive: bool, by: Ipv4Addr) -> Result<()> {
+    pub(crate) fn delete(&self, path: &str, recursive: bool, by: Ipv4Addr) -> Result<()> {
         let (doomed, content) = (self.paths(path, recursive), self.get(path, None));
         at_once(self.objects.delete(path, recursive))?;
         doomed.iter().for_each(|path| self.changed(path, Action::Removed, by));

@@ -33,6 +33,8 @@ pub(crate) enum Plant {
     TimeTravelRefused,
     /// Health is OK for a damaged backup.
     HealthHidesDamage,
+    /// The verdict is SAFE unless the damage is in the newest backup.
+    HealthHidesOlderDamage,
     /// Health is OK for an overdue backup.
     HealthHidesOverdue,
     /// Health calls a recent backup overdue.
@@ -45,6 +47,16 @@ pub(crate) enum Plant {
     VerifyMissesBit,
     /// A verification does not store the damage that it has found.
     VerifyForgetsDamage,
+    /// A scheduled verification does not report damage in the metadata of snapshots.
+    ScheduleHidesDamage,
+    /// A READ ONLY repository lists a snapshot as OK after a restore has failed on it.
+    ReadOnlyForgetsDamage,
+    /// PRUNE deletes the meta and the parts of a snapshot that has lost its info.
+    PruneTakesLostInfo,
+    /// Retention takes a successor with a flipped bit in its meta or a part to be intact.
+    SuccessorUnchecked,
+    /// Retention and PRUNE do not notice that the verification results are damaged.
+    ExpiryIgnoresResults,
     /// REPAIR leaves the damaged pack as it is.
     RepairDoesNothing,
     /// A drill compares no row, and says so.
@@ -114,20 +126,28 @@ impl Plant {
         match self {
             Plant::RestoreChangesNothing => "acknowledged rows",
             Plant::RestoreInPlaceFails | Plant::DamageFailsRestores => "snapshots",
-            Plant::DamageExpiresSnapshots | Plant::UnverifiedReplacesVerified => "retention",
+            Plant::DamageExpiresSnapshots
+            | Plant::UnverifiedReplacesVerified
+            | Plant::SuccessorUnchecked
+            | Plant::ExpiryIgnoresResults => "retention",
             Plant::AsOfEndsShort => "archive",
-            Plant::CopyOmitsChanges => "damage",
+            Plant::CopyOmitsChanges | Plant::ReadOnlyForgetsDamage => "damage",
             Plant::CopyDoesNothing => "copies",
             Plant::BackupConflicts | Plant::CopyFindsNothing | Plant::DrillIsInvalid => "jobs",
             Plant::TimeTravelRefused => "time travel",
-            Plant::HealthHidesDamage | Plant::HealthHidesOverdue => "health",
+            Plant::HealthHidesDamage | Plant::HealthHidesOlderDamage | Plant::HealthHidesOverdue => "health",
             Plant::FalseAlarm | Plant::AlarmNeverClears | Plant::FalseWeakening => "false alarm",
-            Plant::VerifyMissesBit | Plant::VerifyForgetsDamage | Plant::BaselineHasEverything => "verification",
+            Plant::VerifyMissesBit
+            | Plant::ScheduleHidesDamage
+            | Plant::VerifyForgetsDamage
+            | Plant::BaselineHasEverything => "verification",
             Plant::SurveyReadsNothing => "surveys",
             Plant::RepairDoesNothing => "repair",
             Plant::DrillSkipsComparison | Plant::DrillIgnoresValues => "drills",
             Plant::NothingToCheck => "coverage",
-            Plant::DeletionTakesSharedPacks | Plant::DeletionTakesSharedLayers => "deletion",
+            Plant::DeletionTakesSharedPacks | Plant::DeletionTakesSharedLayers | Plant::PruneTakesLostInfo => {
+                "deletion"
+            }
             Plant::LeasesIgnored => "leases",
             Plant::PacksUnlocked => "locks",
             Plant::ReplicaKeepsStagedRows => "leftovers",

@@ -13,6 +13,15 @@ pub(crate) fn discards(path: &str, is_damaged: bool, is_copy: impl Fn() -> bool)
     }
 }
 
+/// Whether readers get an object without its flipped bit, as if they had not checked it.
+pub(crate) fn hides_flip(path: &str) -> bool {
+    match active() {
+        Some(Plant::SuccessorUnchecked) => path.contains("/__manifest_") || path.contains("/__meta_"),
+        Some(Plant::ExpiryIgnoresResults) => path.contains("/verification/"),
+        _ => false,
+    }
+}
+
 pub(crate) fn ignores_lock(path: &str) -> bool {
     Plant::PacksUnlocked.is_active() && path.contains("/packs/")
 }

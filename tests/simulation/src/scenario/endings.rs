@@ -1,11 +1,11 @@
 //! What a seed does after its faults have stopped. Each ending leads to a state that random steps rarely reach.
 
-use super::{Scenario, WAKE_UP_MS};
+use super::{Scenario, WAKE_UP_MS, removals};
 use crate::checks::Check;
 use crate::cluster::{Node, Role};
 use crate::faults::Faults;
 use crate::model::DAY_MS;
-use crate::operator::Step;
+use crate::operator::{Decay, Step};
 use crate::os::{bucket, clock, events};
 use crate::trace;
 use crate::world::{MINUTE_MS, REPOSITORIES};
@@ -40,6 +40,8 @@ pub(super) enum Ending {
     /// Like `Weeks`, but the recommended schedule also runs hourly for a day.
     ManyRuns,
     Damage,
+    /// With the position of the first of [`Decay::ALL`], so that each kind also meets a repository without the others.
+    Decay(usize),
     WrongRows,
     Overdue,
     Disaster,
@@ -52,9 +54,20 @@ impl Ending {
     /// Any eleven consecutive seeds have all endings, and those with the recommended schedule get each in turn.
     pub(super) fn of(seed: u64) -> Ending {
         use Ending::{Damage, Disaster, Index, LaggingReplica, LostTablets, ManyRuns, Overdue, Weeks, WrongRows, Year};
-        const ORDER: [Ending; 11] =
-            [Weeks, Damage, Disaster, Overdue, Year, LostTablets, WrongRows, LaggingReplica, Damage, ManyRuns, Index];
-        ORDER[seed as usize % ORDER.len()]
+        const ENDINGS: usize = 11;
+        let decay = Ending::Decay(seed as usize / ENDINGS % Decay::ALL.len());
+        let order: [Ending; ENDINGS] =
+            [Weeks, Damage, Disaster, Overdue, Year, LostTablets, WrongRows, LaggingReplica, decay, ManyRuns, Index];
+        order[seed as usize % ENDINGS]
+    }
+
+    /// Leaves out the faults that would excuse the ending's checks.
+    pub(super) fn restrict(self, faults: Faults<'_>) -> Faults<'_> {
+        match self {
+            Ending::LostTablets => faults.without_clock_steps(),
+            Ending::Decay(_) => faults.without_clock_steps().without_damage(),
+            _ => faults,
+        }
     }
 }
 
@@ -70,9 +83,13 @@ impl Scenario<'_> {
                 first.repair_damage().await?;
                 if first.is_recommended { first.lose_verified_pack().await } else { Ok(()) }
             }
+            Ending::Decay(start) => self.let_backups_decay(start).await,
             Ending::WrongRows => first.drill_wrong_rows().await,
             Ending::Overdue => self.miss_backups().await,
-            Ending::Disaster => second.recover_cluster(first).await,
+            Ending::Disaster => match second.recover_cluster(first).await? {
+                true => second.verify_inherited(first).await,
+                false => Ok(()),
+            },
             Ending::Index => self.damage_index().await,
             Ending::LostTablets => self.lose_tablets(faults).await,
             Ending::LaggingReplica => {
@@ -80,6 +97,17 @@ impl Scenario<'_> {
                 first.check_lagging_replica().await
             }
         }
+    }
+
+    /// Only the second cluster runs, because the first may have the recommended schedule.
+    async fn let_backups_decay(&self, start: usize) -> Result<()> {
+        self.operators[0].drop_schedules().await?;
+        self.world.clusters[0].nodes.iter().for_each(Node::stop);
+        for decay in Decay::ALL.into_iter().cycle().skip(start).take(Decay::ALL.len()) {
+            self.operators[1].meet_decay(decay).await?;
+            removals::check(self.world)?;
+        }
+        Ok(())
     }
 
     /// The remedy begins during a storm.

@@ -55,15 +55,13 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.fail_overs {
         return fail_over(&world, if seed.is_multiple_of(2) { LeaderFault::Frozen } else { LeaderFault::CutOff }).await;
     }
-    let mut faults = Faults::new(&world);
+    let faults = Faults::new(&world);
     try_join_all(world.clusters.iter().map(|cluster| cluster.form())).await?;
     if arguments.migrations {
         let operators = world.clusters.each_ref().map(|cluster| Operator::new(&world, cluster, true));
         return Box::pin(migrations::run(&operators, &mut faults.without_damage())).await;
     }
-    if ending == Ending::LostTablets {
-        faults = faults.without_clock_steps();
-    }
+    let mut faults = ending.restrict(faults);
     let operators = world.clusters.each_ref().map(|cluster| {
         Operator::new(
             &world,

@@ -4,7 +4,7 @@ use crate::checks::Check;
 use crate::model::Model;
 use crate::model::retention::Removal;
 use crate::os::clock;
-use crate::world::{ObjectLock, World};
+use crate::world::{ObjectLock, REPOSITORIES, World};
 use anyhow::{Result, bail, ensure};
 
 /// Call this when the ended jobs have been read, because only a finished backup is owed its snapshot.
@@ -24,6 +24,11 @@ pub(super) fn check(world: &World) -> Result<()> {
             Removal::Forbidden(why) => bail!("retention: {snapshot} is gone although {why}"),
         }
         model.snapshots[at].judged = true;
+    }
+    for repository in REPOSITORIES {
+        if let Some(folder) = model.expired_without_results(repository) {
+            bail!("retention: {folder} has expired in {repository} although the verification results were unreadable");
+        }
     }
     world.object_lock.map_or(Ok(()), |lock| check_locks(&model, lock))
 }

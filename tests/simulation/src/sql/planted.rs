@@ -3,6 +3,7 @@
 use super::protocol::{Answer, Failed, Row};
 use crate::os::bucket;
 use crate::planted::Plant;
+use std::net::Ipv4Addr;
 
 fn refusal(message: &str) -> Result<Answer, Failed> {
     Err(Failed { number: 1105, message: message.to_owned() })
@@ -58,6 +59,13 @@ pub(super) async fn run(
         Plant::VerifyMissesBit if statement.starts_with("VERIFY") => {
             send(&statement.replace("'full'", "'quick'")).await
         }
+        Plant::PruneTakesLostInfo if statement.starts_with("PRUNE") => {
+            let bucket = bucket::named(between(statement, "REPOSITORY ", ' ').unwrap_or_default());
+            for (folder, _) in bucket.lost().iter().filter_map(|path| path.split_once("/__info_")) {
+                bucket.delete(folder, true, Ipv4Addr::UNSPECIFIED).expect("a valid path");
+            }
+            send(statement).await
+        }
         Plant::NothingToCheck if has("'hold'") || has("DROP PARTITION") => refusal("Not now"),
         _ => {
             let mut answer = send(statement).await?;
@@ -96,6 +104,20 @@ fn wrong_cells(plant: Plant, statement: &str, row: &Row) -> Vec<(&'static str, S
             failure("[INVALID, msg: Cannot drill snapshot: it has no rows to restore]")
         }
         Plant::HealthHidesDamage if is_health && has("Cause", "DAMAGED") => vec![("Status", "OK"), ("Cause", "")],
+        Plant::HealthHidesOlderDamage if is_health && has("Cause", "DAMAGED") && !has("Status", "DAMAGED") => {
+            vec![("Status", "OK"), ("Cause", ""), ("Verdict", "SAFE")]
+        }
+        Plant::ScheduleHidesDamage
+            if statement == "SHOW VERIFY" && !has("Schedule", "NULL") && has("Damage", "/__ss_") =>
+        {
+            vec![("Status", "[OK]"), ("Damage", "")]
+        }
+        // Only the names of READ ONLY repositories have an underscore.
+        Plant::ReadOnlyForgetsDamage
+            if between(statement, "SHOW SNAPSHOT ON ", ' ').is_some_and(|name| name.contains('_')) =>
+        {
+            vec![("State", "OK")]
+        }
         Plant::HealthHidesOverdue if is_health && has("Status", "OVERDUE") => vec![("Status", "OK"), ("Cause", "")],
         Plant::AlarmNeverClears if is_health && has("Status", "OK") => {
             vec![("Status", "WARNING"), ("Cause", "FAILING"), ("Verdict", "AT_RISK")]
