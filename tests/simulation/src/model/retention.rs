@@ -111,9 +111,12 @@ impl Model {
             let (successor, newer) = (later[*at], &later[at + 1..]);
             let is_evident = |damage: &Damage| {
                 let is_in_layers = successor.sharing.layer_packs.contains(&damage.path);
+                // In a storm, a pass that began before the damage may outlast the next run.
+                let precedes_pass =
+                    self.storms.calm_for_ms(damage.from_ms) > 0 || !self.storms.may_linger(damage.from_ms, at_ms);
                 successor.needs.contains(&damage.path)
                     && (!damage.is_in_pack() || (damage.is_lost && !is_in_layers))
-                    && !self.storms.may_linger(damage.from_ms, at_ms)
+                    && precedes_pass
                     && newer.iter().any(|one| damage.from_ms < one.written_ms)
             };
             newer.iter().all(|one| one.info.versions != successor.info.versions)

@@ -6,7 +6,6 @@ use crate::model::damage::Report;
 use crate::model::snapshots::Snapshot;
 use crate::operator::schedules::properties;
 use crate::operator::{Operator, now};
-use crate::os::events;
 use anyhow::Result;
 
 const IN_COPY_PERCENT: u64 = 35;
@@ -27,11 +26,8 @@ impl Operator<'_> {
         self.delete_from(self.events_of(&plan)).await?;
         self.wait_until_settled(&plan).await?;
         self.run_plan(&plan).await?;
-        let (path, damaged_ms) = (self.any_own_object(&successor), now());
+        let path = self.any_own_object(&successor);
         self.world.damage(plan.repository, &path, self.random.percent(30));
-        while self.model().storms.may_linger(damaged_ms, now()) {
-            events::sleep(500).await;
-        }
         self.run_plan(&plan).await?;
         if self.reread(&first).is_whole() {
             Check::SuccessorChecked.passed();
