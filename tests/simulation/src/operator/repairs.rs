@@ -2,6 +2,7 @@
 
 use super::{Operator, Step, now};
 use crate::checks::Check;
+use crate::model::MAX_SKEW_MS;
 use crate::model::history::has_rows;
 use crate::model::snapshots::Snapshot;
 use crate::os::{bucket, events};
@@ -97,10 +98,25 @@ impl Operator<'_> {
         let Some(path) = self.random.any(packs().into_iter().filter(|path| !earlier.contains(path))) else {
             return Ok(());
         };
-        self.world.damage(repository, path.trim_start_matches(&folder_of(repository)), true);
+        let path = path.trim_start_matches(&folder_of(repository));
+        let is_only_damage = REPOSITORIES.iter().all(|name| self.model().lasting_damage(name).is_none())
+            && self.model().clock_error_ms <= MAX_SKEW_MS;
+        self.world.damage(repository, path, true);
         // Listings give the start of a job in whole seconds.
         events::sleep(1_100).await;
-        self.run_schedules().await
+        if !is_only_damage {
+            return self.run_schedules().await;
+        }
+        let name = self.schedules().await?.first().context("the recommended schedule is gone")?["Name"].clone();
+        self.run_to_end(&name).await?;
+        self.wait_for_jobs().await?;
+        // The model requires a finding only while the segment's own snapshot exists, and a copy keeps only one a day.
+        let damage = self.model().damage_at(repository, path).clone();
+        if damage.until_ms.is_none() {
+            ensure!(!damage.reports.is_empty(), "verification: the schedule has not reported {damage}");
+            Check::ScheduledVerification.passed();
+        }
+        Ok(())
     }
 
     /// A backup has right checksums and row counts, but a wrong value. Only a drill can find that.
