@@ -25,6 +25,8 @@ impl Operator<'_> {
         for _ in 0..2 {
             self.run_after_retention(&plan).await?;
         }
+        // Only a pass that sees the last segment finds the first snapshot due.
+        self.run_plan(&plan).await?;
         self.insist(&format!("PRUNE REPOSITORY {repository}")).await?;
         let is_replaced = || self.model().damage_at(repository, &path).until_ms.is_some();
         ensure!(!is_replaced(), "verification: the damaged {path} was replaced without a manual full VERIFY");
