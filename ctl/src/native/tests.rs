@@ -223,6 +223,25 @@ async fn a_half_dropped_snapshot_replaces_no_older_one_even_while_its_drop_canno
 }
 
 #[tokio::test]
+async fn nothing_is_deleted_while_the_verification_results_are_unreadable() {
+    use coffer_repo::verify::{Depth, Request, Scope, Selection};
+    let (original, storage) = (generate("doris-3", TINY).await, in_memory(&Files::new()).await);
+    let (source, safe) = (in_memory(&original).await, new_vault(&storage).await);
+    vault(&source, &safe, &options(None, false)).await.unwrap();
+    let everything = Request { scope: Scope::Repository, depth: Depth::Full, selection: Selection::All };
+    safe.verify_and_record(&everything, &()).await.unwrap();
+    let record = files(&*storage).await.into_keys().find(|path| path.contains("/verification/")).unwrap();
+    storage.put(&record, from_bytes(Bytes::from_static(b"rot")), PutOptions::default()).await.unwrap();
+
+    let refused = vault(&source, &safe, &options(Some(1), true)).await.unwrap();
+    assert!(refused.verdict != Verdict::Done && refused.text.contains("verify --record"), "{}", refused.text);
+    assert_eq!((files(&*source).await, safe.labels().await.unwrap().len()), (original, 2));
+    safe.verify_and_record(&everything, &()).await.unwrap();
+    assert_eq!(vault(&source, &safe, &options(Some(1), true)).await.unwrap().verdict, Verdict::Done);
+    assert_eq!(safe.labels().await.unwrap(), ["snap_2"]);
+}
+
+#[tokio::test]
 async fn a_deletion_that_the_storage_refuses_halfway_is_reported() {
     let (source, safe) =
         (in_memory(&generate("doris-3", TINY).await).await, new_vault(&in_memory(&Files::new()).await).await);

@@ -192,6 +192,11 @@ impl Infos {
         Ok(concurrently_small(ids, check).await?.into_iter().flatten().collect())
     }
 
+    /// Whether the snapshot was listed with a drop marker. If not, its [verdict](Repository::verdict) by its folder was whole.
+    pub fn has_drop_marker(&self, id: &SnapshotId) -> bool {
+        self.marked.contains(id)
+    }
+
     /// What the listing, and the reads since, save an examination of this snapshot.
     pub(crate) fn prior(&self, id: &SnapshotId) -> Prior<'static> {
         let Some((info, _)) = self.objects.get(id) else { return Prior::default() };

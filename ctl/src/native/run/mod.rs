@@ -129,6 +129,14 @@ impl Run<'_> {
         if self.options.policy.release_after_ms.is_some() && !self.stored_series().values().flatten().any(is_whole) {
             self.report.warn(UNDECLARED.to_owned());
         }
+        let deletes = self.options.delete_after_ms.is_some() || !self.options.policy.rules.is_empty();
+        if deletes && let Some(error) = self.vault.marks_of_wrong_rows().await?.unreadable {
+            self.report.fail(format!(
+                "nothing is deleted or expired, because the vault's verification results cannot be read, so a copy may have \
+                 known damage: {error}. Replace them with `cofferctl repository verify --record`"
+            ));
+            return Ok(());
+        }
         if let Some(min_age_ms) = self.options.delete_after_ms.filter(|_| is_confirmed) {
             self.clean_source(min_age_ms).await?;
         }

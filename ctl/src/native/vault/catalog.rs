@@ -8,6 +8,7 @@ use crate::native::source::{Footers, Head, Source};
 use crate::repository::backups::{SUFFIX_DIGITS, suffixed_label_start};
 use coffer_repo::verdict::{DamageKind, Depth, Verdict};
 use coffer_repo::verify::Report;
+use coffer_repo::view::Scope;
 use coffer_repo::{
     Checksum, Content, FileRecord, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, TabletRecord,
 };
@@ -196,19 +197,25 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     pub(crate) async fn read(vault: &Repository) -> Result<Catalog> {
-        let (listed, strays) = vault.overview(None).await?;
+        let (listed, strays, infos) = vault.begin_listing().await?.with_infos(&Scope::ALL).await?;
         let mut catalog = Catalog::default();
         catalog.unreadable.extend(strays.iter().map(|stray| format!("{}: {}", stray.path, stray.problem)));
-        catalog.add(vault, &listed).await?;
+        catalog.add(vault, &listed, |id| infos.has_drop_marker(id)).await?;
         Ok(catalog)
     }
 
     /// Adds what the vault has under a label that was free.
     pub(crate) async fn read_label(&mut self, vault: &Repository, label: &str) -> Result<()> {
-        self.add(vault, &vault.summaries(vec![label.to_owned()]).await?).await
+        self.add(vault, &vault.summaries(vec![label.to_owned()]).await?, |_| true).await
     }
 
-    async fn add(&mut self, vault: &Repository, listed: &[Listed]) -> Result<()> {
+    /// Costs a further listing for each snapshot that `may_be_marked` for a drop.
+    async fn add(
+        &mut self,
+        vault: &Repository,
+        listed: &[Listed],
+        may_be_marked: impl Fn(&SnapshotId) -> bool,
+    ) -> Result<()> {
         for one in listed {
             self.unreadable_holds.extend((one.held && one.summary.is_none()).then(|| one.entry.timestamp.clone()));
             match one.entry.status {
@@ -219,7 +226,12 @@ impl Catalog {
         }
         let read = async |one| -> Result<_> {
             let Some(stored) = Stored::read(vault, one).await? else { return Ok(None) };
-            Ok(Some((vault.verdict(&stored.id, Depth::Folder).await?, stored)))
+            let verdict = if may_be_marked(&stored.id) {
+                vault.verdict(&stored.id, Depth::Folder).await?
+            } else {
+                Verdict::Whole
+            };
+            Ok(Some((verdict, stored)))
         };
         let mut reads = stream::iter(listed).map(read).buffered(CONCURRENT_READS);
         while let Some(found) = reads.try_next().await? {
