@@ -118,9 +118,17 @@ pub(super) async fn run(repository: &Repository) -> Result<Outcome> {
     // Timestamps have whole seconds, so break ties by the backup time.
     rows.sort_by(|a, b| (&a.timestamp, a.backup_time_ms).cmp(&(&b.timestamp, b.backup_time_ms)));
     let (name, encrypted) = (&repository.info().name, repository.is_encrypted());
+    let warnings = Vec::from_iter(repository.marks_of_wrong_rows().await?.unreadable.map(|error| {
+        format!(
+            "the verification results cannot be read, so a snapshot that is listed as ok may be damaged: {error}. Replace them \
+             with `cofferctl repository verify --record`"
+        )
+    }));
+    let mut lines = vec![format!("repository {name}, {}encrypted", if encrypted { "" } else { "not " }), text(&rows)];
+    lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
     Ok(Outcome {
-        text: format!("repository {name}, {}encrypted\n{}", if encrypted { "" } else { "not " }, text(&rows)),
-        json: json!({"repository": name, "encrypted": encrypted, "snapshots": rows}),
-        verdict: Verdict::damaged_if(rows.iter().any(|row| row.damage.is_some())),
+        text: lines.join("\n"),
+        json: json!({"repository": name, "encrypted": encrypted, "snapshots": rows, "warnings": warnings}),
+        verdict: Verdict::damaged_if(!warnings.is_empty() || rows.iter().any(|row| row.damage.is_some())),
     })
 }

@@ -1,13 +1,12 @@
 //! A copy's leases in its two repositories.
 
-use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
-use crate::protect::lease::Lease;
+use crate::format::layout::{ObjectKind, SnapshotId};
+use crate::protect::lease::{Copying, Lease};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::lock::Mutex;
-use std::collections::BTreeSet;
 
 /// The prefixes that fit into a lease. A prune may delete unreferenced packs of others, which are then copied again.
 const MAX_PREFIXES: usize = 40_000;
@@ -27,27 +26,27 @@ pub struct Leases {
 #[derive(Debug, Default)]
 struct Held {
     source: Option<Vec<SnapshotId>>,
-    target: Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>,
+    target: Option<(Vec<SnapshotId>, Copying)>,
     /// Whether `target` names a snapshot that was staged but not published.
     has_unfinished: bool,
-    /// The snapshots that the last round has confirmed.
-    finished: Vec<SnapshotId>,
 }
 
 impl Held {
     /// The leased snapshots, apart from `except`, that are staged in the target but not published. Without a lease, they
-    /// would look as if they had lost their info.
-    async fn unfinished(&self, target: &Repository, except: &[SnapshotId]) -> Result<Vec<SnapshotId>> {
-        let look = |id: SnapshotId| {
-            async move {
-                let objects = target.objects_of(&id).await?;
-                Ok((!objects.is_empty() && objects.iter().all(|one| one.kind != ObjectKind::Info)).then_some(id))
+    /// would look as if they had lost their info. Notes the published ones as committed.
+    async fn unfinished(&mut self, target: &Repository, except: &[SnapshotId]) -> Result<Vec<SnapshotId>> {
+        let Some((leased, Copying { committed, .. })) = &mut self.target else { return Ok(Vec::new()) };
+        let look = |id: SnapshotId| async move { Ok((target.objects_of(&id).await?, id)) }.boxed();
+        let open = Vec::from_iter(leased.iter().filter(|id| !except.contains(id) && !committed.contains(id)).cloned());
+        let mut unfinished = Vec::new();
+        for (objects, id) in concurrently(open, look).await? {
+            if objects.iter().any(|one| one.kind == ObjectKind::Info) {
+                committed.insert(id);
+            } else if !objects.is_empty() && unfinished.len() < MAX_UNFINISHED {
+                unfinished.push(id);
             }
-            .boxed()
-        };
-        let leased = self.target.iter().flat_map(|(snapshots, _)| snapshots);
-        let open = Vec::from_iter(leased.filter(|id| !except.contains(id) && !self.finished.contains(id)).cloned());
-        Ok(concurrently(open, look).await?.into_iter().flatten().take(MAX_UNFINISHED).collect())
+        }
+        Ok(unfinished)
     }
 }
 
@@ -82,14 +81,13 @@ impl Leases {
         source: &Repository,
         target: &Repository,
         snapshots: Vec<SnapshotId>,
-        prefixes: BTreeSet<PackPrefix>,
+        mut copying: Copying,
     ) -> Result<()> {
         let mut held = self.held.lock().await;
         let unfinished = held.unfinished(target, &snapshots).await?;
-        held.finished.clear();
         let kept = held.target.take().filter(|_| !unfinished.is_empty()).unwrap_or_default().1;
-        held.target =
-            Some(([snapshots, unfinished].concat(), prefixes.into_iter().chain(kept).take(MAX_PREFIXES).collect()));
+        copying.prefixes = copying.prefixes.into_iter().chain(kept.prefixes).take(MAX_PREFIXES).collect();
+        held.target = Some(([snapshots, unfinished].concat(), copying));
         self.write_target(target, &held, self.duration_ms).await?;
         // Neither locations nor ids tell: a location has many spellings, and a folder may have been duplicated.
         if source.exists(&self.target_path(source)).await? {
@@ -99,7 +97,9 @@ impl Leases {
     }
 
     pub(super) async fn note_finished(&self, snapshots: Vec<SnapshotId>) {
-        self.held.lock().await.finished = snapshots;
+        if let Some((_, copying)) = &mut self.held.lock().await.target {
+            copying.committed.extend(snapshots);
+        }
     }
 
     /// Learns what an earlier leader has staged for this copy, so that its lease is not simply overwritten or deleted.
@@ -140,12 +140,16 @@ impl Leases {
     /// Ends the leases. An unfinished copy leaves an expired one in the target, which tells PRUNE what it may have left.
     pub async fn release(&self, source: &Repository, target: &Repository, has_finished: bool) -> Result<()> {
         let mut held = self.held.lock().await;
-        let in_source =
-            async { if held.source.is_some() { source.release_lease(&self.names[0]).await } else { Ok(()) } };
+        let has_source = held.source.is_some();
+        let in_source = async { if has_source { source.release_lease(&self.names[0]).await } else { Ok(()) } };
         let in_target = async {
             if has_finished && !held.has_unfinished {
                 target.release_lease(&self.names[1]).await
             } else {
+                // The lease must not explain the later loss of an info that this copy has written.
+                if !has_finished {
+                    held.unfinished(target, &[]).await?;
+                }
                 self.write_target(target, &held, 0).await
             }
         };
@@ -163,7 +167,7 @@ impl Leases {
     }
 
     async fn write_target(&self, target: &Repository, held: &Held, duration_ms: u64) -> Result<()> {
-        let Some((snapshots, prefixes)) = &held.target else { return Ok(()) };
-        target.put_copy_lease(&self.names[1], &self.lease(snapshots, duration_ms), prefixes.clone()).await
+        let Some((snapshots, copying)) = &held.target else { return Ok(()) };
+        target.put_copy_lease(&self.names[1], &self.lease(snapshots, duration_ms), copying.clone()).await
     }
 }

@@ -190,7 +190,7 @@ impl<'a> Copier<'a> {
             let next: Vec<_> = queue.iter().take(round::MAX_SNAPSHOTS).map(|(id, _)| id.clone()).collect();
             leases.take_source(source, next.clone()).await;
             let mut round = Round::read(source, target, &mut queue).await?;
-            leases.take_target(source, target, round.snapshots(), round.prefixes()).await?;
+            leases.take_target(source, target, round.snapshots(), round.copying()).await?;
             if !target.exists(&target.layout.copy_probe()).await? {
                 target.put_small(&target.layout.copy_probe(), b"copies\n".to_vec()).await?;
             }

@@ -5,6 +5,7 @@ use super::report::Entry;
 use super::snapshot::{Snapshot, being_deleted};
 use crate::format::layout::{PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::pack::FOOTER_BYTES;
+use crate::protect::lease::Copying;
 use crate::read::bulk_listing::Selection;
 use crate::read::health::{Health, Wanted};
 use crate::read::snapshots::without_guards;
@@ -90,9 +91,13 @@ impl<'a> Round<'a> {
         self.members.iter().map(|(snapshot, _)| snapshot.id.clone()).collect()
     }
 
-    /// The jobs that wrote the snapshots and their packs.
-    pub(super) fn prefixes(&self) -> BTreeSet<PackPrefix> {
-        self.own_prefixes().chain(self.references.jobs()).collect()
+    /// What the lease in the target says about the snapshots and their packs.
+    pub(super) fn copying(&self) -> Copying {
+        let committed = self.members.iter().filter(|(one, _)| one.is_present || one.has_lost_info);
+        Copying {
+            prefixes: self.own_prefixes().chain(self.references.jobs()).collect(),
+            committed: committed.map(|(one, _)| one.id.clone()).collect(),
+        }
     }
 
     fn own_prefixes(&self) -> impl Iterator<Item = PackPrefix> {

@@ -9,7 +9,7 @@ use crate::protect::intent::Intent;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently};
-use crate::verdict::is_damage;
+use crate::verdict::{self, DamageKind, is_damage};
 use crate::write::body::Failure;
 use crate::write::references::{References, Unusable};
 use crate::write::writer::{check_complete, object};
@@ -30,6 +30,8 @@ pub(super) struct Snapshot {
     other_meta: Option<Bytes>,
     pub(super) references: References,
     pub(super) is_present: bool,
+    /// Whether it has lost its info in the target.
+    pub(super) has_lost_info: bool,
     /// Whether its objects are written without looking for them first.
     is_new: bool,
     /// Whether the target has some of its objects, so that it may have been locked there.
@@ -60,6 +62,9 @@ impl Snapshot {
         let listed = target.listing(snapshot.id.label()).await?;
         // Under Object Lock, writing what another copy has stored meanwhile would hide the locked version.
         snapshot.is_new = listed.is_empty() && target.object_lock.is_none();
+        let names = verdict::Folder::of(&snapshot.id, listed.iter().map(|(object, _)| object));
+        snapshot.has_lost_info = names.may_have_lost_info()
+            && target.verdict_by_names(&snapshot.id, names).boxed().await?.is(DamageKind::LostInfo);
         for (found, _) in listed {
             if snapshot.shares_label_with(&found) {
                 continue;
@@ -103,6 +108,7 @@ impl Snapshot {
             other_meta: None,
             references: References::default(),
             is_present: false,
+            has_lost_info: false,
             is_new: false,
             may_have_locks: false,
             is_damaged: false,

@@ -125,6 +125,11 @@ impl Scan {
         self.snapshots.keys().filter(|id| self.folder(id).may_have_lost_info()).collect()
     }
 
+    /// Whether a lease explains why the snapshot has no info.
+    pub(super) fn has_writer(&self, id: &SnapshotId) -> bool {
+        self.leases.iter().any(|found| found.writes(id))
+    }
+
     pub(super) fn folder(&self, id: &SnapshotId) -> Folder {
         Folder::of(id, self.snapshots.get(id).into_iter().flat_map(Objects::keys))
     }
@@ -259,7 +264,10 @@ impl<'a> Collector<'a> {
         }
         self.mark_parts(scan, parts, garbage).await?;
         for snapshot in scan.without_info() {
-            self.mark_folder(scan, snapshot, garbage).await?;
+            if !self.mark_folder(scan, snapshot, garbage).await? && !scan.has_writer(snapshot) {
+                let error = Error::corrupt("it has lost its info, and a manifest part is damaged");
+                self.keep_for_unreadable(snapshot, error, None, garbage);
+            }
         }
         self.mark_leases(scan, garbage).await
     }
@@ -309,7 +317,7 @@ impl<'a> Collector<'a> {
             match &found.content {
                 _ if found.remaining_ms == 0 => {}
                 Ok(lease) => {
-                    found.copies.iter().for_each(|job| garbage.keep_packs_of(job));
+                    found.copying.prefixes.iter().for_each(|job| garbage.keep_packs_of(job));
                     if let Some(new) = &lease.writes {
                         garbage.keep_packs_of(&new.pack_prefix);
                         garbage.keep_objects(&new.snapshot, |found| found.jobs.contains(&new.pack_prefix));
@@ -353,7 +361,7 @@ impl<'a> Collector<'a> {
     }
 
     /// Keeps the packs of `jobs`, or all packs, because the snapshot cannot be read.
-    pub(super) fn keep_for_unreadable(
+    fn keep_for_unreadable(
         &mut self,
         id: &SnapshotId,
         error: Error,

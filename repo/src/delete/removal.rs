@@ -77,7 +77,9 @@ impl Repository {
         }
         collector.mark(&scan, &mut garbage).await?;
         // Drop a damaged snapshot anyway and keep its packs, or two damaged snapshots would block each other.
-        if let Some((subject, found)) = collector.unreadable.iter().find(|(_, found)| found.covers_all && !is_damaged) {
+        let has_lost_info = Folder::of(snapshot, folder.iter().map(|found| &found.object)).may_have_lost_info();
+        let blocking = collector.unreadable.iter().find(|(_, found)| found.covers_all);
+        if let Some((subject, found)) = blocking.filter(|_| !is_damaged && !has_lost_info) {
             return Err(found.error.clone())
                 .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
         }

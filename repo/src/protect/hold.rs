@@ -49,7 +49,7 @@ impl Repository {
             if Folder::of(held, &self.objects_of(held).await?).may_have_lost_info() {
                 let problem = format!(
                     "Snapshot {held} is on hold but cannot be restored, because its info object is gone. Copy it from \
-                     another repository, or release the hold"
+                     another repository, or release the hold and drop it"
                 );
                 lost.push((held.clone(), problem));
             }

@@ -65,16 +65,26 @@ struct StoredLease<T> {
     format: u32,
     #[serde(flatten)]
     lease: T,
+    #[serde(flatten)]
+    copying: Copying,
+}
+
+/// What a copy's lease in its target adds. That lease `reads` the snapshots that the copy writes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Copying {
+    /// The prefixes under which the copy writes and reuses packs.
+    #[serde(rename = "copies", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) prefixes: BTreeSet<PackPrefix>,
+    /// The snapshots that have had their info in the target. If that is missing, it was lost, and the copy is not the cause.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    copies: BTreeSet<PackPrefix>,
+    pub(crate) committed: BTreeSet<SnapshotId>,
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct FoundLease {
     pub(crate) path: String,
     pub(crate) content: Result<Lease>,
-    /// The prefixes under which a copy writes and reuses packs. The lease `reads` the snapshots that it writes.
-    pub(crate) copies: BTreeSet<PackPrefix>,
+    pub(crate) copying: Copying,
     /// The time left on the lease; zero once it has expired.
     pub(crate) remaining_ms: u64,
     /// Whether the job is known to be over. If its lease has merely expired, it may be paused.
@@ -82,10 +92,11 @@ pub(crate) struct FoundLease {
 }
 
 impl FoundLease {
-    /// The snapshots that a backup or a copy is, or was, writing.
+    /// The snapshots that a backup or a copy is, or was, creating, so that they may have no info yet.
     pub(crate) fn written(&self) -> impl Iterator<Item = &SnapshotId> {
         self.content.iter().flat_map(|lease| {
-            let copied = lease.reads.iter().filter(|_| !self.copies.is_empty());
+            let Copying { prefixes, committed } = &self.copying;
+            let copied = lease.reads.iter().filter(|id| !prefixes.is_empty() && !committed.contains(id));
             lease.writes.iter().map(|new| &new.snapshot).chain(copied)
         })
     }
@@ -107,11 +118,11 @@ pub struct Remover {
 impl Repository {
     /// Takes or renews a lease. `name` is unique to the job.
     pub async fn put_lease(&self, name: &str, lease: &Lease) -> Result<()> {
-        self.put_copy_lease(name, lease, BTreeSet::new()).await
+        self.put_copy_lease(name, lease, Copying::default()).await
     }
 
-    pub(crate) async fn put_copy_lease(&self, name: &str, lease: &Lease, copies: BTreeSet<PackPrefix>) -> Result<()> {
-        let bytes = side::LEASE.encode(&StoredLease { format: FORMAT_VERSION, lease, copies }, "the lease")?;
+    pub(crate) async fn put_copy_lease(&self, name: &str, lease: &Lease, copying: Copying) -> Result<()> {
+        let bytes = side::LEASE.encode(&StoredLease { format: FORMAT_VERSION, lease, copying }, "the lease")?;
         self.put_small(&self.layout.lease(name), bytes).await
     }
 
@@ -123,13 +134,13 @@ impl Repository {
     }
 
     /// The snapshots and prefixes in a copy's lease, if that exists.
-    pub(crate) async fn copy_lease(&self, name: &str) -> Result<Option<(Vec<SnapshotId>, BTreeSet<PackPrefix>)>> {
+    pub(crate) async fn copy_lease(&self, name: &str) -> Result<Option<(Vec<SnapshotId>, Copying)>> {
         let path = self.layout.lease(name);
         let Some(bytes) = self.read_side(side::LEASE, &path).await? else {
             return self.check_there().await.map(|()| None);
         };
         let stored: StoredLease<Lease> = parse_json(&bytes?, &path, FORMAT_VERSION)?;
-        Ok(Some((stored.lease.reads, stored.copies)))
+        Ok(Some((stored.lease.reads, stored.copying)))
     }
 
     /// Whether a job has left its lease behind, so that a prune has something to delete.
@@ -151,7 +162,7 @@ impl Repository {
                     found.push(FoundLease {
                         path,
                         content: Err(Error::invalid(reason)),
-                        copies: BTreeSet::new(),
+                        copying: Copying::default(),
                         remaining_ms: u64::MAX,
                         has_ended: false,
                     });
@@ -165,7 +176,7 @@ impl Repository {
             };
             let Some(bytes) = read else { continue };
             let stored = bytes.and_then(|bytes| parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION));
-            let copies = stored.as_ref().map(|stored| stored.copies.clone()).unwrap_or_default();
+            let copying = stored.as_ref().map(|stored| stored.copying.clone()).unwrap_or_default();
             let content = stored.map(|stored| stored.lease);
             if !may_be_lease && content.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
                 continue;
@@ -177,7 +188,7 @@ impl Repository {
                 true => 0,
                 false => object.modified_ms.saturating_add(duration_ms).saturating_sub(self.store_time(clock).await?),
             };
-            found.push(FoundLease { path, content, copies, remaining_ms, has_ended });
+            found.push(FoundLease { path, content, copying, remaining_ms, has_ended });
         }
         Ok(found)
     }

@@ -10,7 +10,7 @@
 //!    | yes | no | [`Verdict::Whole`], unless step 2 finds damage |
 //!    | yes | yes | [`Verdict::BeingDropped`], unless step 2 finds damage: a drop deletes nothing before the info |
 //!    | no | yes | [`Verdict::BeingDropped`] |
-//!    | no | no | [`DamageKind::LostInfo`] if there is a meta and no lease writes the snapshot, otherwise [`Verdict::Gone`] |
+//!    | no | no | [`DamageKind::LostInfo`] if there is a meta and no lease is for creating the snapshot, otherwise [`Verdict::Gone`] |
 //!
 //! 2. The [`Depth`] says how much of the snapshot is read, and [`DamageKind`] lists all that can be wrong with it. The
 //!    verdict names the most serious damage.
@@ -50,7 +50,7 @@ pub enum Verdict {
     Whole,
     /// The snapshot needs a repair or a drop.
     Damaged(Damage),
-    /// A drop has begun. It may have been interrupted, and anybody may finish it, so nothing may rely on the snapshot.
+    /// A drop has begun. It may have been interrupted, and anybody may finish it, so it takes no other snapshot's place.
     BeingDropped {
         /// Whether the info is still there. Then so are all other objects.
         has_info: bool,

@@ -7,6 +7,9 @@ use crate::verdict::Depth;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeSet;
 
+/// Up to this many snapshots are looked up one by one. For more, a listing of all labels first rules out the dropped ones.
+const MAX_LOOKED_UP: usize = 4;
+
 /// What the health record calls damaged. An entry outlives its snapshot or segment until the next verification.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -38,11 +41,11 @@ impl Repository {
     /// One piece of recorded damage whose snapshot or segment still exists. Makes no request if nothing is recorded.
     pub async fn known_damage(&self, on_record: &OnRecord) -> Result<Option<KnownDamage>> {
         let mut snapshots = Vec::from_iter(&on_record.snapshots);
-        if !snapshots.is_empty() {
+        if snapshots.len() > MAX_LOOKED_UP {
             let labels = self.labels().await?;
             snapshots.retain(|id| labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_ok());
-            snapshots.sort_by_key(|id| id.timestamp());
         }
+        snapshots.sort_by_key(|id| id.timestamp());
         while let Some(id) = snapshots.pop() {
             if !self.verdict(id, Depth::Folder).await?.is_removed() {
                 return Ok(Some(KnownDamage::Snapshot(id.clone())));

@@ -456,3 +456,16 @@ async fn the_health_record_names_a_damaged_segment_until_it_is_healed_or_gone() 
     repository.prune(&Remover::default(), false).await.unwrap();
     assert!(!is_known().await);
 }
+
+#[tokio::test]
+async fn the_golden_health_record_with_a_damaged_segment_is_still_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, _) = write(dir.path()).await;
+    let record = fs::read(golden().with_file_name("health-with-segments.json")).unwrap();
+    let folder = dir.path().join("__coffer_repository_golden/verification");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join(Checksum::of(&record).to_string()), record).unwrap();
+    let (_, on_record) = repository.summaries_and_damage(Vec::new()).await.unwrap();
+    let known = repository.known_damage(&on_record).await.unwrap();
+    assert_eq!(known, Some(coffer_repo::view::KnownDamage::Segment(sample::pack_id().prefix())));
+}

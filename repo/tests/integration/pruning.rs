@@ -3,7 +3,7 @@
 use crate::archive::{START, records, store, write};
 use crate::sample;
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
-use coffer_repo::{Lease, NewSnapshot, Remover, Repository};
+use coffer_repo::{Lease, NewSnapshot, PackId, Remover, Repository};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -76,6 +76,18 @@ async fn a_lost_info_beside_other_damage_costs_no_object() {
 }
 
 #[tokio::test]
+async fn a_prune_records_the_corrupt_metadata_that_it_meets() {
+    for part in ["/__info_", "/__manifest_2022-04-08-15-52-29.0."] {
+        let dir = tempfile::tempdir().unwrap();
+        let (repository, path, content) = without_info(dir.path()).await;
+        fs::write(path, content).unwrap();
+        fs::write(named(dir.path(), part).remove(0), "rot").unwrap();
+        assert_eq!(prune(&repository).await.len(), 1);
+        assert!(repository.overview(None).await.unwrap().0[0].health.damage().is_some(), "{part}");
+    }
+}
+
+#[tokio::test]
 async fn a_snapshot_that_has_lost_its_info_can_be_dropped_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let (repository, ..) = without_info(dir.path()).await;
@@ -97,6 +109,26 @@ async fn an_abandoned_job_keeps_its_lease_for_as_long_as_its_meta() {
     repository.release_lease("restore-2").await.unwrap();
     assert_eq!(prune(&repository).await, [""; 0]);
     assert!(["/__ss_", "/packs/", "/leases/"].iter().all(|part| named(dir.path(), part).is_empty()));
+}
+
+#[tokio::test]
+async fn a_job_that_lost_the_label_keeps_its_lease_for_as_long_as_its_meta() {
+    let (dir, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (repository, info, content) = without_info(dir.path()).await;
+    fs::write(info, content).unwrap();
+    let (winner, pack, mut meta) = (files(dir.path()), PackId::from_slice(&[9; 16]).unwrap(), sample::meta());
+    meta.tables[0].name.push('2');
+    sample::write_with(&repository, scratch.path(), pack, &meta, &[]).await;
+    let writes = Some(NewSnapshot { snapshot: sample::id(), pack_prefix: pack.prefix() });
+    repository.put_lease("backup-1", &Lease { writes, ..Lease::default() }).await.unwrap();
+    let reader = Lease { duration_ms: 3_600_000, reads: vec![sample::id()], ..Lease::default() };
+    repository.put_lease("restore-2", &reader).await.unwrap();
+    prune(&repository).await;
+    assert_eq!((named(dir.path(), "/__meta_").len(), named(dir.path(), "/leases/backup-1").len()), (2, 1));
+
+    repository.release_lease("restore-2").await.unwrap();
+    age(files(dir.path()), 30);
+    assert_eq!((prune(&repository).await, files(dir.path())), (Vec::new(), winner));
 }
 
 #[tokio::test]

@@ -244,13 +244,13 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     assert_eq!(sql.scalar("SELECT sum(v) FROM d.a2").await?, "14");
     sql.run("DROP SNAPSHOT s1 FROM r").await?;
     // Simulate an unfinished backup with the same label. DROP SNAPSHOT must keep it: a job may still be writing it.
-    let meta = files(&cluster.repos()).into_iter().find(|path| path.display().to_string().contains("__meta_"));
-    let meta = meta.expect("the meta of s2");
+    let part = files(&cluster.repos()).into_iter().find(|path| path.display().to_string().contains("__manifest_"));
+    let part = part.expect("a manifest part of s2");
     let another_second = format!("{}{}", &t2[..18], if t2.ends_with('0') { 1 } else { 0 });
-    let other = PathBuf::from(meta.display().to_string().replace(&t2, &another_second));
-    std::fs::copy(&meta, &other)?;
+    let other = PathBuf::from(part.display().to_string().replace(&t2, &another_second));
+    std::fs::copy(&part, &other)?;
     sql.run("DROP SNAPSHOT s2 FROM r").await?;
-    assert!(!meta.exists() && other.exists());
+    assert!(!part.exists() && other.exists());
     let alone = sql.error("DROP SNAPSHOT s2 FROM r").await?;
     assert!(alone.message.contains("is not complete"), "{}", alone.message);
     std::fs::remove_file(other)?;

@@ -88,7 +88,7 @@ async fn what_a_prune_has_found_stays_in_the_verdict_until_the_snapshot_is_dropp
         let lost = if part == "packs" { &db.files(part) - &before } else { [object(&db, label, part)?].into() };
         lost.iter().try_for_each(std::fs::remove_file)?;
         db.backup(&format!("after_{label}"), "").await?;
-        assert_eq!(db.protection().await?.get("Cause").contains("DAMAGED"), false);
+        assert!(!db.protection().await?.get("Cause").contains("DAMAGED"));
         db.run("PRUNE REPOSITORY d").await?;
         let row = db.protection().await?;
         assert_eq!((row.get("Verdict"), row.get("Cause")), ("AT_RISK", "DAMAGED"), "{row:?}");

@@ -157,9 +157,11 @@ async fn damaged_snapshot(mut db: Database<'_>) -> Outcome {
 async fn leftovers_without_a_lease(mut db: Database<'_>) -> Outcome {
     db.load_and_back_up("s1").await?;
     let needed = db.files("");
-    // Without its `__info_` object, s2 looks like an unfinished backup by a release that takes no leases.
+    // Without its info and its meta, s2 looks like an unfinished backup by a release that takes no leases.
     db.backup("s2", "").await?;
-    std::fs::remove_file(object(&db, "s2", "__info_")?)?;
+    for prefix in ["__info_", "__meta_"] {
+        std::fs::remove_file(object(&db, "s2", prefix)?)?;
+    }
 
     let all = db.files("");
     set_age(&all, DAY * 6)?;

@@ -299,7 +299,7 @@ async fn a_restore_that_meets_damage_records_it_and_names_a_point_that_does_not_
         let job = sql.job_end("SHOW RESTORE FROM d").await?;
         assert!(job.get("Status").contains("without known damage is snapshot intact"), "{job:?}");
         assert_eq!(db.sql().query("SHOW RECOVERY POINTS ON d WHERE Snapshot = 'shares'").await?[0].get("State"), state);
-        assert_eq!(sql.query("SHOW ARCHIVE ON d").await?[0].get("State"), state);
+        assert_eq!(sql.query("SHOW ARCHIVE ON d").await?[0].get("State"), "DAMAGED", "the restoring cluster remembers");
     }
     db.check_restore("intact").await
 }

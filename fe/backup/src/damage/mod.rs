@@ -31,6 +31,9 @@ use futures::FutureExt;
 use remembered::Location;
 use std::collections::BTreeSet;
 
+const READ_ONLY_ADVICE: &str =
+    "The repository is READ ONLY here, so first repair and verify it where it is writable, or with cofferctl";
+
 /// Whether the snapshot exists, is being dropped or has lost its info. Costs one listing if it exists.
 pub(crate) async fn presence(open: &coffer_repo::Repository, id: &SnapshotId) -> Result<Verdict> {
     within("the repository", open.verdict(id, Depth::Folder).boxed()).await
@@ -65,8 +68,11 @@ impl InRepository {
     /// `recorded` is the result of a recent [`coffer_repo::Repository::known_damage`], if there is one.
     pub(crate) fn of(state: &State, repository: &Repository, recorded: Option<&Result<KnownDamage>>) -> InRepository {
         let (name, count) = (&repository.name, counted(state, repository.id));
-        InRepository::Damage(match recorded {
-            _ if count > 0 => format!("Damaged snapshots at the last verification of repository {name}: {count}"),
+        let damage = match recorded {
+            _ if count > 0 => format!(
+                "Damaged snapshots at the last verification of repository {name}: {count}. After you have repaired or dropped \
+                 them, run VERIFY REPOSITORY `{name}`"
+            ),
             _ if state.unrecorded_damage.contains_key(&repository.id) => {
                 format!("A job found damage; run VERIFY REPOSITORY `{name}`")
             }
@@ -84,7 +90,8 @@ impl InRepository {
                     "Archived changes in repository {name} are damaged; run VERIFY REPOSITORY `{name}`, and see SHOW ARCHIVE"
                 )
             }
-        })
+        };
+        InRepository::Damage(if repository.read_only { format!("{damage}. {READ_ONLY_ADVICE}") } else { damage })
     }
 }
 

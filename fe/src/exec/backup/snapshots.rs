@@ -160,9 +160,11 @@ fn list(found: Vec<Listed>) -> RowSet {
             (of(SnapshotStatus::Contested, false), "ERROR: more than one info file found".to_owned()),
         ];
         let mut rows: Vec<_> = rows.into_iter().filter(|(group, _)| !group.is_empty()).collect();
-        // Show an incomplete backup (cancelled or running) only if its label has no snapshot.
-        if rows.is_empty() {
-            rows.push((of(SnapshotStatus::Incomplete, false), NO_INFO_FILE.to_owned()));
+        // Show an incomplete backup (cancelled or running) only if its label has no snapshot, but always a known lost info.
+        let mut incomplete = of(SnapshotStatus::Incomplete, false);
+        incomplete.retain(|one| rows.is_empty() || one.health.damage().is_some());
+        if !incomplete.is_empty() {
+            rows.push((incomplete, NO_INFO_FILE.to_owned()));
         }
         for (group, status) in rows {
             let mut row =

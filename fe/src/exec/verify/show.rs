@@ -159,6 +159,8 @@ fn verdict(job: &VerifyJob) -> String {
         "set the passphrase again with ALTER REPOSITORY"
     } else if any("packs") && !is_repair {
         "try REPAIR SNAPSHOT"
+    } else if result.damage.iter().any(|one| one.object.ends_with(".*")) {
+        "put the missing info back, heal it with COPY SNAPSHOT from another repository, or drop the snapshot by its timestamp"
     } else if any("packs") || any("__ss_") {
         "take a new backup, or heal it with COPY SNAPSHOT from another repository"
     } else if any("archive") {

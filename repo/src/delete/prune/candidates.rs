@@ -41,7 +41,7 @@ impl Jobs {
         jobs.committed.extend(collector.roots.values().flatten().flat_map(|root| root.jobs.iter()));
         for found in &scan.leases {
             let Ok(lease) = &found.content else { continue };
-            let written = lease.writes.iter().map(|new| new.pack_prefix).chain(found.copies.iter().copied());
+            let written = lease.writes.iter().map(|new| new.pack_prefix).chain(found.copying.prefixes.iter().copied());
             if found.remaining_ms == 0 {
                 jobs.expired.extend(written);
             } else {
@@ -58,9 +58,7 @@ impl Jobs {
         }
         let recent = packs.iter().filter(|(_, stat)| stat.modified_ms >= jobs.cutoff_ms);
         jobs.recently_active.extend(recent.map(|(pack, _)| pack.prefix()));
-        let unexplained =
-            scan.without_info().into_iter().filter(|id| !scan.leases.iter().any(|found| found.writes(id)));
-        jobs.lost_infos = unexplained.cloned().collect();
+        jobs.lost_infos = scan.without_info().into_iter().filter(|id| !scan.has_writer(id)).cloned().collect();
         let of_lost = orphans.iter().filter(|orphan| jobs.lost_infos.contains(&orphan.snapshot));
         jobs.of_lost_infos = of_lost.flat_map(|orphan| &orphan.jobs).copied().collect();
         jobs
@@ -92,7 +90,7 @@ pub(super) fn candidates(
         let reason = jobs.reason_to_keep(&pack.prefix());
         reason.map(|reason| kept.add(layout.job_packs(&pack.prefix()), reason, stat.bytes)).is_none()
     });
-    garbage.folders = garbage.packs.keys().map(PackId::prefix).chain(jobs.expired.iter().copied()).collect();
+    garbage.folders = garbage.packs.keys().map(PackId::prefix).chain(&jobs.expired - &jobs.of_lost_infos).collect();
     let dropped: BTreeSet<(&SnapshotId, &String)> =
         orphans.iter().flat_map(|orphan| orphan.names.iter().map(|name| (&orphan.snapshot, name))).collect();
     for Orphan { snapshot, object, stat, jobs: writers, .. } in orphans {

@@ -1,11 +1,11 @@
 //! Compares what the snapshots need with the listings that a prune has made anyway.
 
-use crate::delete::collector::{Collector, Referrer, Scan};
+use crate::delete::collector::{Collector, Scan};
 use crate::format::layout::{PackId, SnapshotId, SnapshotObject};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use crate::verdict::is_damage;
-use coffer_stdx::{ErrorKind, Result};
+use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +27,13 @@ impl Repository {
         let Some(stored) = &collector.stored else { return Ok(found) };
         let stat = |id: &SnapshotId, name: &str| SnapshotObject::parse(name).and_then(|object| scan.stat(id, &object));
         for ((id, info), root) in &collector.roots {
+            found.extend(root.as_ref().is_err_and(is_damage).then(|| (id.clone(), BTreeSet::new())));
             let (Ok(root), Some(_)) = (root, scan.stat(id, info)) else { continue };
             found.extend(stat(id, &root.meta).is_none().then(|| (id.clone(), BTreeSet::new())));
             let parts = root.parts.iter().filter(|part| !collector.whole_parts.contains(*part));
             unread.extend(parts.map(|part| (id.clone(), part.clone())));
         }
-        let (source, blocking) = (collector.source, &collector.unreadable);
+        let source = collector.source;
         let read = |(id, part): (SnapshotId, String)| {
             async move {
                 Ok(match unless_transient(self.packs_named_by(&id, &part, stat(&id, &part), source).await)? {
@@ -40,13 +41,6 @@ impl Repository {
                         let absent =
                             Vec::from_iter(named.iter().map(|(pack, _)| *pack).filter(|pack| !stored.contains(pack)));
                         (!absent.is_empty()).then_some((id, absent))
-                    }
-                    // Every prune reports a corrupt part that blocks it, and putting the part back is enough to end that.
-                    Err(error)
-                        if error.kind() == ErrorKind::Corrupt
-                            && blocking.contains_key(&Referrer::Snapshot(id.clone())) =>
-                    {
-                        None
                     }
                     Err(error) => is_damage(&error).then_some((id, Vec::new())),
                 })

@@ -28,7 +28,7 @@ use crate::repository::objects::{Stat, concurrently, unless_transient};
 use crate::repository::shelf::Source;
 use crate::verdict::{DamageKind, Depth, Folder};
 use candidates::{Jobs, Orphan, candidates};
-use coffer_stdx::{Error, Result};
+use coffer_stdx::Result;
 use futures::FutureExt;
 use report::{Problems, Reason, Tally};
 use std::collections::BTreeMap;
@@ -73,6 +73,11 @@ impl PrunePlan<'_> {
             && self.collector.locked.len() == 0
             && !self.collector.kept_for_lack_of_space
         {
+            // Only its lease shows that a job is over whose meta was kept, for example beside the info of a job that won the label.
+            let is_left = |one: &&Orphan| !self.garbage.has_object(&one.snapshot, &one.object);
+            let metas =
+                Vec::from_iter(self.orphans.iter().filter(|one| one.object.kind == ObjectKind::Meta).filter(is_left));
+            self.scan.leases.retain(|found| !metas.iter().any(|meta| found.writes(&meta.snapshot)));
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
         }
         if self.archive.has_misdated {
@@ -180,10 +185,7 @@ impl Repository {
         collector.mark(&scan, &mut garbage).await?;
         for (id, objects) in &scan.snapshots {
             if !objects.keys().any(|object| object.kind == ObjectKind::Info) {
-                if !collector.mark_folder(&scan, id, &mut garbage).await? && lost_infos.contains(id) {
-                    let error = Error::corrupt("it has lost its info, and a manifest part is damaged");
-                    collector.keep_for_unreadable(id, error, None, &mut garbage);
-                }
+                collector.mark_folder(&scan, id, &mut garbage).await?;
                 // Add the snapshot even if it has no garbage, so that the sweep removes a leftover guard (see
                 // `protect::guard`).
                 garbage.objects.entry(id.clone()).or_default();
@@ -227,7 +229,7 @@ impl Repository {
         for id in lost.difference(holds) {
             let problem = format!(
                 "Snapshot {id} was kept, because it has lost its info. Put that object back, copy the snapshot from a second \
-                 repository or vault, or drop it"
+                 repository or vault, or drop it by its timestamp, since another snapshot may have the same label"
             );
             problems.add(id.clone(), problem);
         }

@@ -36,6 +36,8 @@ pub(crate) struct Job {
     tablets: Vec<Tablet>,
     /// Uploads started so far. Each writes new packs and a new manifest part.
     attempts: Cell<u32>,
+    /// Whether it has continued without a lease.
+    pub(crate) lacked_lease: Cell<bool>,
 }
 
 /// An uploaded snapshot that is not yet committed.
@@ -76,6 +78,7 @@ impl Job {
             base: base.map(|base| base.id.clone()),
             tablets,
             attempts: Cell::new(0),
+            lacked_lease: Cell::new(false),
         }
     }
 
@@ -124,7 +127,7 @@ impl Job {
         self.contents.take();
         let Some(base) = &self.base else {
             // A full backup continues without its lease.
-            let _ = self.put_lease(repository).await;
+            self.lacked_lease.set(self.put_lease(repository).await.is_err() || self.lacked_lease.get());
             return Ok(BaseIndex::default());
         };
         let info = match repository.read_info(base).await {

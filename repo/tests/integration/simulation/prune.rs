@@ -60,7 +60,9 @@ fn a_damaged_info_keeps_everything_until_it_is_repaired() {
     let (info, before) = (fixture.path(&kept, "__info_"), fixture.client.paths());
     fixture.edit(&info, |bytes| bytes[0] ^= 1);
     assert_problem(&fixture.prune().problems, &kept, &["all packs were kept", "BLAKE3"]);
-    assert_eq!(fixture.client.paths(), before);
+    let (recorded, left): (Vec<_>, Vec<_>) =
+        fixture.client.paths().into_iter().partition(|path| path.starts_with("verification/"));
+    assert_eq!((recorded.len(), left), (1, before));
     fixture.edit(&info, |bytes| bytes[0] ^= 1);
     assert_eq!(fixture.prune().items.iter().filter(|item| item.deleted).count(), 5);
     fixture.verify(&kept);

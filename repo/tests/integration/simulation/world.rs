@@ -269,7 +269,9 @@ impl World {
             Operation::Prune => self.prune(repository, cluster).await,
             Operation::PruneCopies => self.prune(&second(client), cluster).await,
             Operation::Copy(number) => {
+                let expiry_ms = client.now_ms() + LEASE_MS;
                 let copied = self.copies.as_ref().unwrap().copy(client, &self.backup(number).job).await;
+                self.count(Event::LeaseExpired, client.now_ms() >= expiry_ms);
                 self.count(Event::Copied, copied.is_ok());
                 self.count(Event::CopyRefused, copied.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict));
                 copied
@@ -465,12 +467,13 @@ impl World {
         for backup in self.backups.borrow().iter() {
             self.check(backup);
         }
-        // A prune may record a backup that is about to withdraw as damaged, but never one that finishes.
+        // A prune may record a backup that is about to withdraw as damaged. One that finishes is recorded only if it had no
+        // lease, and the prune has met it between its meta and its info.
         let listed = complete(self.observer.repository.overview(None)).unwrap().0;
         for backup in self.backups.borrow().iter().filter(|_| !self.fills_up.get()) {
             let id = &backup.job.id;
             let mut own = listed.iter().filter(|one| one.summary.as_ref().is_some_and(|summary| summary.id == *id));
-            if !backup.progress.finished.get() {
+            if !backup.progress.finished.get() || backup.job.lacked_lease.get() {
                 self.has_recorded_damage.set(true);
             } else if own.any(|one| one.health.damage().is_some()) {
                 self.report(Violation::UnexpectedError, format!("{id} has finished, but is recorded as damaged"));

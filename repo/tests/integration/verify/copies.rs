@@ -5,9 +5,10 @@ use coffer_repo::copy::{Copier, Leases, LocalMover, Report};
 use coffer_repo::verify::{PackContents, Stamp, Verified};
 use coffer_repo::{Credential, Remover, Repository};
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::faulty::Faulty;
+use coffer_store::faulty::{Call, Faulty};
 use coffer_store::memory::MemoryStore;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(crate) async fn copy(source: &Repository, target: &Repository, labels: Option<&[String]>) -> Result<Report> {
     let (scratch, leases) = (tempfile::tempdir()?, Leases::new("1", String::new(), 60_000, true));
@@ -85,6 +86,77 @@ async fn copying_again_heals_whatever_a_verification_found_in_the_target() {
         assert_eq!(report.error(), None, "{path}");
         assert!(report.entries.iter().any(|entry| entry.action() != "UNCHANGED"), "{path}");
         assert_eq!(target.verify(&everything(), &()).await.unwrap().findings, [], "{path}");
+    }
+}
+
+fn without_info_of(label: &str, mut objects: Objects) -> Objects {
+    objects.retain(|path, _| !path.contains(&format!("/__ss_{label}/__info_")));
+    objects
+}
+
+/// Prunes, and checks that this reports a lost info and deletes no pack and no object of a snapshot.
+async fn check_lost_info_stays(fixture: &Fixture, objects: &Objects) {
+    let store = store_of(objects).await;
+    let report = fixture.open(store.clone()).await.unwrap().prune(&Remover::default(), false).await.unwrap();
+    assert!(report.problems.iter().any(|problem| problem.contains("lost its info")), "{report:?}");
+    let (left, mut needed) = (objects_of(&*store).await, objects.keys());
+    assert_eq!(needed.find(|path| !path.contains("/leases/") && !left.contains_key(*path)), None);
+}
+
+#[tokio::test]
+async fn a_copy_that_ends_at_any_request_never_explains_a_lost_info() {
+    let fixture = Fixture::new(false).await;
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    for (lost_before, lost_afterwards) in [("s2", "s2"), ("s1", "s2")] {
+        for last in 0.. {
+            let store = store_of(&without_info_of(lost_before, fixture.objects.clone())).await;
+            let (target, requests) = (fixture.open(store.clone()).await.unwrap(), Arc::new(AtomicU64::new(0)));
+            let counted = Arc::clone(&requests);
+            let dying = Faulty::new(store.clone(), move |_: &Call<'_>| {
+                (counted.fetch_add(1, Ordering::SeqCst) >= last).then(|| Error::unavailable("killed"))
+            });
+            let (dying, scratch) = (target.through(Arc::new(dying)).unwrap(), tempfile::tempdir().unwrap());
+            let mover = LocalMover::new(source.clone(), dying.clone(), scratch.path().to_owned(), |_| ());
+            let expired = Leases::new("1", String::new(), 0, false);
+            if Copier::new(&source, &dying, None).run_once(&mover, &expired).await.is_ok() {
+                break;
+            }
+            let mut left = without_info_of(lost_afterwards, objects_of(&*store).await);
+            left.retain(|path, _| !path.contains("/verification/"));
+            check_lost_info_stays(&fixture, &left).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_lease_of_a_failed_copy_does_not_explain_a_lost_info_of_what_it_has_finished() {
+    let fixture = Fixture::new(false).await;
+    let (source, mut objects) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), fixture.objects.clone());
+    objects.retain(|path, _| path.ends_with("__repo_info"));
+    let (store, scratch) = (store_of(&objects).await, tempfile::tempdir().unwrap());
+    let (target, leases) = (fixture.open(store.clone()).await.unwrap(), Leases::new("1", String::new(), 60_000, false));
+    let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
+    Copier::new(&source, &target, None).run_once(&mover, &leases).await.unwrap();
+    // A new leader knows only the stored lease.
+    let resumed = Leases::new("1", String::new(), 60_000, false);
+    resumed.resume(&source, &target).await.unwrap();
+    resumed.release(&source, &target, false).await.unwrap();
+    check_lost_info_stays(&fixture, &without_info_of("s2", objects_of(&*store).await)).await;
+}
+
+#[tokio::test]
+async fn no_drop_frees_the_packs_of_a_snapshot_with_a_lost_info_and_a_corrupt_part_until_that_is_dropped() {
+    let fixture = Fixture::new(false).await;
+    let mut objects = without_info_of("s2", fixture.objects.clone());
+    let is_part = |path: &str| path.contains("/__ss_s2/__manifest_") && !path.contains(".4294967295.");
+    objects.iter_mut().filter(|(path, _)| is_part(path)).for_each(|(_, bytes)| *bytes = "rot".into());
+    let store = store_of(&objects).await;
+    let (repository, remover) = (fixture.open(store.clone()).await.unwrap(), Remover::default());
+    let refusal = repository.drop_snapshot(&id("s1"), &remover, &|| Ok(())).await.unwrap_err();
+    assert!(refusal.message().contains("lost its info") && objects_of(&*store).await == objects, "{refusal}");
+    for label in ["s2", "s1"] {
+        repository.drop_snapshot(&id(label), &remover, &|| Ok(())).await.unwrap();
     }
 }
 
