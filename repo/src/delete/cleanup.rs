@@ -6,7 +6,7 @@
 use crate::delete::collector::Collector;
 use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::delete::removal::marker_for;
-use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::meta::SnapshotMeta;
 use crate::protect::lease::Remover;
 use crate::read::ownership::{self, Owned, Owner};
@@ -65,7 +65,18 @@ impl Repository {
         garbage.objects.entry(snapshot.clone()).or_default().extend(marker);
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
-        collector.sweep(&mut garbage).await
+        collector.sweep(&mut garbage).await?;
+        // A lock or a lease may have kept the meta of a job that never wrote its info. Only a marker explains that later.
+        let is_left =
+            |object: &SnapshotObject| object.kind == ObjectKind::Meta && !garbage.has_object(snapshot, object);
+        if scan.folder(snapshot).may_have_lost_info() && owned.objects.iter().any(|found| is_left(&found.object)) {
+            let (marker, bytes) = marker_for(snapshot, &owned, *packs)?;
+            if let Err(error) = unless_transient(self.put_small(&self.layout.path_of(snapshot, &marker), bytes).await)?
+            {
+                tracing::warn!(%snapshot, %error, "the leftovers of a cancelled backup will be reported as a lost info");
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the info, after writing a `__drop_` marker unless there is one. Returns the new marker. The job may have

@@ -112,6 +112,22 @@ async fn an_abandoned_job_keeps_its_lease_for_as_long_as_its_meta() {
 }
 
 #[tokio::test]
+async fn the_meta_that_the_cleanup_of_a_cancelled_backup_must_leave_is_no_lost_info() {
+    let dir = tempfile::tempdir().unwrap();
+    let (repository, ..) = without_info(dir.path()).await;
+    let reader = Lease { duration_ms: 3_600_000, reads: vec![sample::id()], ..Lease::default() };
+    repository.put_lease("restore-2", &reader).await.unwrap();
+    repository
+        .withdraw(&sample::id(), &sample::pack_id().prefix(), &sample::meta(), &Remover::default())
+        .await
+        .unwrap();
+    repository.release_lease("restore-2").await.unwrap();
+    assert_eq!((named(dir.path(), "/__meta_").len(), damaged_objects(&repository).await), (1, 0));
+    assert_eq!(prune(&repository).await, [""; 0]);
+    assert!(["/__ss_", "/packs/"].iter().all(|part| named(dir.path(), part).is_empty()));
+}
+
+#[tokio::test]
 async fn a_job_that_lost_the_label_keeps_its_lease_for_as_long_as_its_meta() {
     let (dir, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (repository, info, content) = without_info(dir.path()).await;

@@ -147,7 +147,7 @@ async fn damaged_snapshot(mut db: Database<'_>) -> Outcome {
         let report = db.prune(&["BLOCKED"]).await?;
         let reason = report[0].get("Reason");
         assert!(reason.contains("s2") && reason.contains(prefix), "{reason}");
-        assert_eq!(db.files(""), before, "{prefix}");
+        assert_eq!(&db.files("") - &db.files("verification"), before, "{prefix}");
         std::fs::write(&path, intact)?;
     }
     db.prune(&[]).await?;

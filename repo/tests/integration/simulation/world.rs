@@ -528,6 +528,7 @@ impl World {
                     .drop_snapshot(&SnapshotId::new(&entry.label, &entry.timestamp)?, &remover, &|| Ok(()))
                     .await?;
             }
+            repository.prune(&remover, false).await?;
         }
         Ok(())
     }
