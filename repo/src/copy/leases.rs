@@ -1,7 +1,7 @@
 //! A copy's leases in its two repositories.
 
 use crate::format::layout::{ObjectKind, SnapshotId};
-use crate::protect::lease::{Copying, Lease};
+use crate::protect::lease::{Copying, Lease, Remover};
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
@@ -92,6 +92,25 @@ impl Leases {
         // Neither locations nor ids tell: a location has many spellings, and a folder may have been duplicated.
         if source.exists(&self.target_path(source)).await? {
             return Err(Error::invalid("the source and the target are the same repository; choose another target"));
+        }
+        Ok(())
+    }
+
+    /// Makes this copy's lease the only one that explains a missing info of `snapshots`, which it is about to publish. The lease
+    /// of an earlier, failed copy stays until the next prune, which would otherwise delete a snapshot that has lost its info.
+    pub(super) async fn take_over(&self, target: &Repository, snapshots: &[SnapshotId]) -> Result<()> {
+        if snapshots.is_empty() {
+            return Ok(());
+        }
+        let own = self.target_path(target);
+        for found in target.leases(&Remover::default(), &mut Some(0)).await? {
+            let taken = Vec::from_iter(snapshots.iter().filter(|id| found.writes(id)).cloned());
+            let (Ok(lease), Some((_, name))) = (&found.content, found.path.rsplit_once('/')) else { continue };
+            if found.path != own && lease.writes.is_none() && !taken.is_empty() {
+                let mut copying = found.copying.clone();
+                copying.committed.extend(taken);
+                target.put_copy_lease(name, lease, copying).await?;
+            }
         }
         Ok(())
     }

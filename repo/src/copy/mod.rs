@@ -199,6 +199,7 @@ impl<'a> Copier<'a> {
             round.find_lost_packs(&mut used, self.is_scheduled).boxed().await?;
             round.plan_locks(&leases.target_path(target)).boxed().await?;
             round.transfer(mover, &used).boxed().await?;
+            leases.take_over(target, &round.absent()).boxed().await?;
             round.commit().boxed().await?;
             leases.note_finished(round.snapshots()).await;
             entries.extend(round.into_entries());

@@ -44,7 +44,7 @@ pub(super) struct Round<'a> {
 }
 
 pub(super) fn lost_info() -> Error {
-    Error::corrupt("it has lost its info in the source; copy it back there, or drop it")
+    Error::corrupt("it has lost its info in the source; copy it back there, or drop it by its timestamp")
 }
 
 impl<'a> Round<'a> {
@@ -89,6 +89,11 @@ impl<'a> Round<'a> {
 
     pub(super) fn snapshots(&self) -> Vec<SnapshotId> {
         self.members.iter().map(|(snapshot, _)| snapshot.id.clone()).collect()
+    }
+
+    /// The snapshots that have no info in the target yet.
+    pub(super) fn absent(&self) -> Vec<SnapshotId> {
+        self.members.iter().filter(|(one, _)| !one.is_present).map(|(one, _)| one.id.clone()).collect()
     }
 
     /// What the lease in the target says about the snapshots and their packs.

@@ -146,6 +146,26 @@ async fn the_lease_of_a_failed_copy_does_not_explain_a_lost_info_of_what_it_has_
 }
 
 #[tokio::test]
+async fn the_lease_of_a_failed_copy_does_not_explain_a_lost_info_of_what_a_later_copy_has_finished() {
+    let fixture = Fixture::new(false).await;
+    let (source, mut objects) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), fixture.objects.clone());
+    objects.retain(|path, _| path.ends_with("__repo_info"));
+    let (store, scratch) = (store_of(&objects).await, tempfile::tempdir().unwrap());
+    let failing = Faulty::new(store.clone(), |call: &Call<'_>| {
+        call.path.contains("/__info_").then(|| Error::unavailable("down"))
+    });
+    let target = fixture.open(store.clone()).await.unwrap();
+    let (failing, leases) =
+        (target.through(Arc::new(failing)).unwrap(), Leases::new("0", String::new(), 60_000, false));
+    let mover = LocalMover::new(source.clone(), failing.clone(), scratch.path().to_owned(), |_| ());
+    Copier::new(&source, &failing, None).run_once(&mover, &leases).await.unwrap_err();
+    leases.release(&source, &target, false).await.unwrap();
+    assert_eq!(copy(&source, &target, None).await.unwrap().error(), None);
+    check_lost_info_stays(&fixture, &without_info_of("s2", objects_of(&*store).await)).await;
+}
+
+#[tokio::test]
 async fn no_drop_frees_the_packs_of_a_snapshot_with_a_lost_info_and_a_corrupt_part_until_that_is_dropped() {
     let fixture = Fixture::new(false).await;
     let mut objects = without_info_of("s2", fixture.objects.clone());
