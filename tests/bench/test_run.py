@@ -19,6 +19,7 @@ import data
 import layout
 import memory
 import pages
+import readme
 import tables
 from headlines import BROKER_CPU, HEADLINES
 from scenarios import bill, traffic
@@ -148,6 +149,45 @@ class Pages(unittest.TestCase):
         repeated = HEADLINES.keys() - {"undo-loss", "fleet-site-b", "scale", "migration-aged"}
         for section in (section for section in ALL if section.name in repeated):
             self.assertIn("--rounds 5", section.command)
+
+
+class Readme(unittest.TestCase):
+    def setUp(self) -> None:
+        self.measured = readme.load()
+
+    def change(self, name: str, key: str, row: str, cells: dict[str, str]) -> None:
+        [found] = [found for found in self.measured[name]["rows"] if found.get(key) == row]
+        found.update(cells)
+
+    def set_ratios(self, name: str, ratios: dict[str, str]) -> None:
+        """The first row that matches counts, so these take the place of the measured ones."""
+        others = [row for row in self.measured[name]["rows"] if row.get("ratio of times") not in ratios]
+        self.measured[name]["rows"] = [{"ratio of times": title, "is": ratio} for title, ratio in ratios.items()] + others
+
+    def test_its_figures_are_those_of_the_data_file(self) -> None:
+        page = Path(shutil.copy(readme.README, self.enterContext(tempfile.TemporaryDirectory())))
+        readme.write(page, self.measured)
+        self.assertEqual(readme.README.read_text(), page.read_text(), "run python3 tests/bench/readme.py")
+
+    def test_a_row_has_the_medians_and_the_recorded_ratio(self) -> None:
+        for what, seconds in (("BACKUP, big tablets", "9 1 2"), ("s5cmd, up", "8 8 1"), ("rclone, up", "3 4 5")):
+            self.change("s3", "what", what, {"seconds": seconds})
+        self.set_ratios("s3", {"rclone up (the fastest) / BACKUP of big tablets": "2.01"})
+        self.assertIn("| 2.00 s | s5cmd 8.00 s, rclone 4.00 s | 2.01 x |", readme.render(self.measured))
+
+    def test_the_least_favourable_ratios_come_from_every_transfer(self) -> None:
+        self.set_ratios("s3-direct", {"rclone down (the fastest) / RESTORE of big tablets": "0.05"})
+        self.set_ratios("s3-latency", {"best unsynced download (s5cmd) / synced restore, large files": "0.02"})
+        for what, cpu in (("RESTORE, all Coffer processes", "90"), ("rclone, down, including any sync", "3")):
+            self.change("hdfs", "CPU seconds per GiB", what, {"is": cpu})
+        text = readme.render(self.measured)
+        self.assertIn("RESTORE from S3 without a broker ran at 0.05 times the rate of `rclone`.", text)
+        self.assertIn("0.02 times the rate of `s5cmd` without a sync", text)
+        self.assertIn("RESTORE from HDFS took 30.0 times the CPU time of `rclone`", text)
+
+    def test_a_failed_section_is_not_left_out(self) -> None:
+        self.measured["s3-latency"] |= {"error": "it broke", "rows": []}
+        self.assertRaisesRegex(LookupError, "s3-latency", readme.render, self.measured)
 
 
 class Tables(unittest.TestCase):
