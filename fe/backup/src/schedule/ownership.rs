@@ -93,7 +93,8 @@ fn covered_by<'a>(state: &'a State, takeover: &'a Takeover) -> impl Fn(&Snapshot
 }
 
 /// Tells whether retention [counts](Members::counts) a snapshot in this repository for the schedule with this id, or will once
-/// the schedule is resumed. The schedule's verification must cover all those.
+/// the schedule is resumed. The schedule's verification must cover all those. It also covers the copy of an adopted snapshot,
+/// which no ledger has, but which is that snapshot's second copy all the same.
 pub(crate) fn in_repository<'a>(
     state: &'a State,
     schedule: &String,
@@ -103,7 +104,10 @@ pub(crate) fn in_repository<'a>(
     let here = all.into_iter().flatten().filter(|one| one.repository().is_ok_and(|found| found.id == repository));
     let members = Vec::from_iter(here.map(|destination| Members { destination, taken_over: BTreeSet::new() }));
     let is_covered = state.extensions().takeovers.get(schedule).map(|takeover| covered_by(state, takeover));
-    move |one| members.iter().any(|members| members.counts(one)) || is_covered.as_ref().is_some_and(|test| test(one))
+    move |one| {
+        members.iter().any(|members| members.counts(one) || owns(state, members.destination.schedule, one))
+            || is_covered.as_ref().is_some_and(|test| test(one))
+    }
 }
 
 /// The labels and sequence numbers of unowned snapshots of this schedule's databases that were taken by a schedule of
