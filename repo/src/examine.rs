@@ -72,7 +72,9 @@ impl Repository {
         }
         if folder.may_have_lost_info() {
             // A job writes its info before it releases its lease, so the folder is listed again after the leases.
-            if self.leases(&Remover::default(), &mut Some(0)).await?.iter().any(|lease| lease.writes(id)) {
+            let mut leases = self.leases(&Remover::default(), &mut Some(0)).await?;
+            self.discount_verified(&mut leases, [id.clone()].into()).boxed().await?;
+            if leases.iter().any(|lease| lease.writes(id)) {
                 return Ok(Verdict::Gone);
             }
             folder = self.names_in_folder(id).await?;
@@ -80,7 +82,7 @@ impl Repository {
         if folder.infos.is_empty() {
             self.check_there().await?;
         }
-        let object = self.layout.snapshot_object(id.label(), &format!("__info_{}.*", id.timestamp()));
+        let object = self.layout.lost_info(id);
         let lost = Damage { object: Some(object), ..Damage::new(DamageKind::LostInfo, "it has lost its info") };
         Ok(folder.verdict().unwrap_or(Verdict::Damaged(lost)))
     }

@@ -7,7 +7,7 @@ use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
 use crate::job_context::{JobContext, gone, with_timeout};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::SnapshotId;
-use coffer_stdx::Result;
+use coffer_stdx::{Error, Result};
 use coffer_store::requests::Activity;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -24,7 +24,9 @@ pub(crate) struct JobLease(Mutex<Held>);
 struct Held {
     bases: Vec<SnapshotId>,
     is_written: bool,
+    /// Whether its release has begun, so that it must not be written again.
     released: bool,
+    is_deleted: bool,
 }
 
 impl JobLease {
@@ -58,7 +60,9 @@ impl JobLease {
             if std::mem::replace(&mut self.0.lock().await.released, true) {
                 return Ok(());
             }
-            delete(job, repository, &name).await
+            delete(job, repository, &name).await?;
+            self.0.lock().await.is_deleted = true;
+            Ok::<(), Error>(())
         };
         match tokio::time::timeout(LEASE_TIMEOUT, release).await {
             Ok(Ok(())) => return,
@@ -67,6 +71,18 @@ impl JobLease {
         }
         job.context.shared.lease_attempts.record_unreleased(job.id, name.clone());
         tokio::spawn(Activity::current().scope(retry_release(job.clone(), repository, name)));
+    }
+
+    /// Releases the lease of a backup that has written its info, or else [voids](coffer_repo::Repository::void_lease) it.
+    pub(crate) async fn release_or_void(&self, job: &JobContext) -> Result<()> {
+        self.release(job).await;
+        let Some((repository, name)) = location(job) else { return Ok(()) };
+        let mut held = self.0.lock().await;
+        if held.is_deleted {
+            return Ok(());
+        }
+        held.released = true;
+        with_timeout(async { job.open_for_lease(repository).await?.void_lease(&name).await }).await
     }
 }
 

@@ -85,6 +85,11 @@ pub(crate) fn estimate_stored_bytes(newest_first: &[Snapshot]) -> u64 {
     by_database.into_values().fold(0, u64::saturating_add)
 }
 
+/// The status of each row that has no timestamp: an unreadable entry, such as the repository's verification results.
+pub(crate) fn unreadable_entries(table: &Table) -> Vec<&str> {
+    table.rows().filter(|row| row.get("Timestamp").is_empty()).map(|row| row.get("Status")).collect()
+}
+
 /// Parses the snapshots, newest first. A label with several timestamps has one line per timestamp in each cell.
 pub(crate) fn parse(table: &Table) -> Vec<Snapshot> {
     let mut all = Vec::new();

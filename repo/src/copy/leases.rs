@@ -7,6 +7,7 @@ use crate::repository::objects::{concurrently, unless_transient};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::lock::Mutex;
+use std::collections::BTreeSet;
 
 /// The prefixes that fit into a lease. A prune may delete unreferenced packs of others, which are then copied again.
 const MAX_PREFIXES: usize = 40_000;
@@ -27,26 +28,28 @@ pub struct Leases {
 struct Held {
     source: Option<Vec<SnapshotId>>,
     target: Option<(Vec<SnapshotId>, Copying)>,
-    /// Whether `target` names a snapshot that was staged but not published.
-    has_unfinished: bool,
+    /// Whether the stored lease in the target calls a snapshot unpublished, and `target` no longer does.
+    is_outdated: bool,
 }
 
 impl Held {
-    /// The leased snapshots, apart from `except`, that are staged in the target but not published. Without a lease, they
-    /// would look as if they had lost their info. Notes the published ones as committed.
-    async fn unfinished(&mut self, target: &Repository, except: &[SnapshotId]) -> Result<Vec<SnapshotId>> {
-        let Some((leased, Copying { committed, .. })) = &mut self.target else { return Ok(Vec::new()) };
+    /// Looks up the unpublished snapshots, apart from `except`, and keeps those that are staged in the target without an info.
+    /// Without a lease, they would look as if they had lost it.
+    async fn recheck_unpublished(&mut self, target: &Repository, except: &[SnapshotId]) -> Result<()> {
+        let Some((_, Copying { unpublished, .. })) = &mut self.target else { return Ok(()) };
         let look = |id: SnapshotId| async move { Ok((target.objects_of(&id).await?, id)) }.boxed();
-        let open = Vec::from_iter(leased.iter().filter(|id| !except.contains(id) && !committed.contains(id)).cloned());
-        let mut unfinished = Vec::new();
-        for (objects, id) in concurrently(open, look).await? {
-            if objects.iter().any(|one| one.kind == ObjectKind::Info) {
-                committed.insert(id);
-            } else if !objects.is_empty() && unfinished.len() < MAX_UNFINISHED {
-                unfinished.push(id);
-            }
-        }
-        Ok(unfinished)
+        let found = concurrently(unpublished.iter().filter(|id| !except.contains(id)).cloned().collect(), look).await?;
+        let staged = found
+            .into_iter()
+            .filter(|(objects, _)| !objects.is_empty() && objects.iter().all(|one| one.kind != ObjectKind::Info));
+        let staged = BTreeSet::from_iter(staged.map(|(_, id)| id).take(MAX_UNFINISHED));
+        self.is_outdated |= staged != *unpublished;
+        *unpublished = staged;
+        Ok(())
+    }
+
+    fn has_unpublished(&self) -> bool {
+        self.target.as_ref().is_some_and(|(_, copying)| !copying.unpublished.is_empty())
     }
 }
 
@@ -84,11 +87,13 @@ impl Leases {
         mut copying: Copying,
     ) -> Result<()> {
         let mut held = self.held.lock().await;
-        let unfinished = held.unfinished(target, &snapshots).await?;
-        let kept = held.target.take().filter(|_| !unfinished.is_empty()).unwrap_or_default().1;
+        held.recheck_unpublished(target, &snapshots).await?;
+        let kept = held.target.take().map(|(_, kept)| kept).filter(|kept| !kept.unpublished.is_empty());
+        let kept = kept.unwrap_or_default();
         copying.prefixes = copying.prefixes.into_iter().chain(kept.prefixes).take(MAX_PREFIXES).collect();
-        held.target = Some(([snapshots, unfinished].concat(), copying));
-        self.write_target(target, &held, self.duration_ms).await?;
+        copying.unpublished.extend(kept.unpublished.iter().cloned());
+        held.target = Some((snapshots.into_iter().chain(kept.unpublished).collect(), copying));
+        self.write_target(target, &mut held, self.duration_ms).await?;
         // Neither locations nor ids tell: a location has many spellings, and a folder may have been duplicated.
         if source.exists(&self.target_path(source)).await? {
             return Err(Error::invalid("the source and the target are the same repository; choose another target"));
@@ -96,28 +101,30 @@ impl Leases {
         Ok(())
     }
 
-    /// Makes this copy's lease the only one that explains a missing info of `snapshots`, which it is about to publish. The lease
-    /// of an earlier, failed copy stays until the next prune, which would otherwise delete a snapshot that has lost its info.
+    /// Makes this copy's lease the only one that explains a missing info of `snapshots`. The lease of an earlier, failed copy
+    /// stays until the next prune, which would otherwise delete a snapshot that has lost its info.
+    ///
+    /// The write can renew the other lease, or undo a concurrent renewal until the next one. Both only make a prune keep more.
     pub(super) async fn take_over(&self, target: &Repository, snapshots: &[SnapshotId]) -> Result<()> {
         if snapshots.is_empty() {
             return Ok(());
         }
         let own = self.target_path(target);
         for found in target.leases(&Remover::default(), &mut Some(0)).await? {
-            let taken = Vec::from_iter(snapshots.iter().filter(|id| found.writes(id)).cloned());
             let (Ok(lease), Some((_, name))) = (&found.content, found.path.rsplit_once('/')) else { continue };
-            if found.path != own && lease.writes.is_none() && !taken.is_empty() {
-                let mut copying = found.copying.clone();
-                copying.committed.extend(taken);
+            let mut copying = found.copying.clone();
+            copying.unpublished.retain(|id| !snapshots.contains(id));
+            if found.path != own && copying.unpublished != found.copying.unpublished {
                 target.put_copy_lease(name, lease, copying).await?;
             }
         }
         Ok(())
     }
 
-    pub(super) async fn note_finished(&self, snapshots: Vec<SnapshotId>) {
-        if let Some((_, copying)) = &mut self.held.lock().await.target {
-            copying.committed.extend(snapshots);
+    pub(super) async fn note_published(&self, snapshots: &[SnapshotId]) {
+        let Held { target: Some((_, copying)), is_outdated, .. } = &mut *self.held.lock().await else { return };
+        for id in snapshots {
+            *is_outdated |= copying.unpublished.remove(id);
         }
     }
 
@@ -130,11 +137,11 @@ impl Leases {
         Ok(())
     }
 
-    /// Finds out, after the last round, whether the lease in the target must outlast the copy.
-    pub(super) async fn note_unfinished(&self, target: &Repository) -> Result<()> {
+    /// Stores which snapshots are still unpublished. Deleting the lease may fail, and the copy reports success all the same.
+    pub(super) async fn end_last_round(&self, target: &Repository) -> Result<()> {
         let mut held = self.held.lock().await;
-        held.has_unfinished = !held.unfinished(target, &[]).await?.is_empty();
-        Ok(())
+        held.recheck_unpublished(target, &[]).await?;
+        if held.is_outdated { self.write_target(target, &mut held, self.duration_ms).await } else { Ok(()) }
     }
 
     /// Takes over the leases that another process has written for this copy.
@@ -151,9 +158,9 @@ impl Leases {
 
     /// Extends the leases that have been taken. A running copy does so itself; call this while it is stopped.
     pub async fn renew(&self, source: &Repository, target: &Repository) -> Result<()> {
-        let held = self.held.lock().await;
+        let mut held = self.held.lock().await;
         self.write_source(source, &held).await;
-        self.write_target(target, &held, self.duration_ms).await
+        self.write_target(target, &mut held, self.duration_ms).await
     }
 
     /// Ends the leases. An unfinished copy leaves an expired one in the target, which tells PRUNE what it may have left.
@@ -162,14 +169,14 @@ impl Leases {
         let has_source = held.source.is_some();
         let in_source = async { if has_source { source.release_lease(&self.names[0]).await } else { Ok(()) } };
         let in_target = async {
-            if has_finished && !held.has_unfinished {
+            if has_finished && !held.has_unpublished() {
                 target.release_lease(&self.names[1]).await
             } else {
                 // The lease must not explain the later loss of an info that this copy has written.
                 if !has_finished {
-                    held.unfinished(target, &[]).await?;
+                    held.recheck_unpublished(target, &[]).await?;
                 }
-                self.write_target(target, &held, 0).await
+                self.write_target(target, &mut held, 0).await
             }
         };
         let (in_source, in_target) = futures::join!(in_source, in_target);
@@ -185,8 +192,10 @@ impl Leases {
         }
     }
 
-    async fn write_target(&self, target: &Repository, held: &Held, duration_ms: u64) -> Result<()> {
+    async fn write_target(&self, target: &Repository, held: &mut Held, duration_ms: u64) -> Result<()> {
         let Some((snapshots, copying)) = &held.target else { return Ok(()) };
-        target.put_copy_lease(&self.names[1], &self.lease(snapshots, duration_ms), copying.clone()).await
+        target.put_copy_lease(&self.names[1], &self.lease(snapshots, duration_ms), copying.clone()).await?;
+        held.is_outdated = false;
+        Ok(())
     }
 }

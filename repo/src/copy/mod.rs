@@ -199,9 +199,9 @@ impl<'a> Copier<'a> {
             round.find_lost_packs(&mut used, self.is_scheduled).boxed().await?;
             round.plan_locks(&leases.target_path(target)).boxed().await?;
             round.transfer(mover, &used).boxed().await?;
-            leases.take_over(target, &round.absent()).boxed().await?;
+            leases.take_over(target, &round.snapshots()).boxed().await?;
             round.commit().boxed().await?;
-            leases.note_finished(round.snapshots()).await;
+            leases.note_published(&round.snapshots()).await;
             entries.extend(round.into_entries());
             let is_queued = |id: &SnapshotId| queue.iter().any(|(queued, _)| queued == id);
             let tried = Vec::from_iter(next.into_iter().filter(|id| !is_queued(id)));
@@ -220,7 +220,7 @@ impl<'a> Copier<'a> {
                 }
             }
         }
-        leases.note_unfinished(target).boxed().await?;
+        leases.end_last_round(target).boxed().await?;
         Ok(entries)
     }
 

@@ -91,17 +91,12 @@ impl<'a> Round<'a> {
         self.members.iter().map(|(snapshot, _)| snapshot.id.clone()).collect()
     }
 
-    /// The snapshots that have no info in the target yet.
-    pub(super) fn absent(&self) -> Vec<SnapshotId> {
-        self.members.iter().filter(|(one, _)| !one.is_present).map(|(one, _)| one.id.clone()).collect()
-    }
-
     /// What the lease in the target says about the snapshots and their packs.
     pub(super) fn copying(&self) -> Copying {
-        let committed = self.members.iter().filter(|(one, _)| one.is_present || one.has_lost_info);
+        let unpublished = self.members.iter().filter(|(one, _)| !one.is_present && !one.has_lost_info);
         Copying {
             prefixes: self.own_prefixes().chain(self.references.jobs()).collect(),
-            committed: committed.map(|(one, _)| one.id.clone()).collect(),
+            unpublished: unpublished.map(|(one, _)| one.id.clone()).collect(),
         }
     }
 

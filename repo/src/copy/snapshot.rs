@@ -15,7 +15,7 @@ use crate::write::references::{References, Unusable};
 use crate::write::writer::{check_complete, object};
 use bytes::Bytes;
 use coffer_stdx::secret::is_secret_key;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{ByteStream, PutOptions};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -131,7 +131,14 @@ impl Snapshot {
             }
             Ok(Snapshot { other_meta: Some(other.read_meta(target).await?), ..other })
         };
-        read.await.map_err(|error| if error.kind().is_transient() { error } else { label_taken() })
+        read.await.map_err(|error| match error.kind() {
+            kind if kind.is_transient() => error,
+            ErrorKind::Corrupt => Error::already_exists(format!(
+                "the target has a damaged snapshot with this label, which this one cannot heal because its info differs: \
+                 {error}. Drop it there, and copy again"
+            )),
+            _ => label_taken(),
+        })
     }
 
     /// Only an encrypted repository may hold the credentials of repositories.

@@ -1,7 +1,7 @@
 //! Removes the leftovers of a failed or cancelled backup job.
 //!
-//! `__info_` is the first to be deleted, so a crash never leaves a snapshot that looks complete. Packs, manifest parts and
-//! `__meta_` follow. The cleanup is idempotent, and [`crate::read::ownership`] protects other jobs' objects.
+//! `__info_` is the first to be deleted, so a crash never leaves a snapshot that looks complete. Packs, `__meta_` and
+//! manifest parts follow. The cleanup is idempotent, and [`crate::read::ownership`] protects other jobs' objects.
 
 use crate::delete::collector::Collector;
 use crate::delete::garbage::{Garbage, GarbageObject};
@@ -24,8 +24,10 @@ impl Repository {
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
         self.delete_infos(snapshot, &owned).await?;
         self.delete(self.layout.job_packs(packs), true).await?;
-        let paths = owned.objects.iter().map(|found| self.layout.path_of(snapshot, &found.object)).collect();
-        self.delete_all(paths).await?;
+        for is_meta in [true, false] {
+            let objects = owned.objects.iter().filter(|found| (found.object.kind == ObjectKind::Meta) == is_meta);
+            self.delete_all(objects.map(|found| self.layout.path_of(snapshot, &found.object)).collect()).await?;
+        }
         // Check that the repository is still mounted: deletes on an unmounted file system appear to succeed.
         self.check_there().await
     }

@@ -9,7 +9,7 @@
 //! soon as the intent fits. `Repository::commit` has the matching check. Afterwards, [`audit`](super::audit) reports
 //! the snapshots that were committed during such a deletion and lack objects.
 
-use crate::delete::garbage::Garbage;
+use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::delete::locked::Locked;
 use crate::delete::progress::PruneProgress;
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
@@ -84,7 +84,7 @@ pub(crate) struct Collector<'a> {
     /// The store's time, once known.
     pub(crate) clock: Option<u64>,
     /// Whether a snapshot with a corrupt `__info_` object protects only the packs that its manifest parts reference. If
-    /// false, or if a part is corrupt too, all packs are kept.
+    /// false, or if a part is corrupt or missing too, all packs are kept.
     pub(crate) salvages: bool,
     /// What may come from the cache.
     pub(crate) source: Source,
@@ -172,7 +172,7 @@ impl<'a> Collector<'a> {
 
     /// The leases that count on full storage: all that were seen, as if they never expired.
     pub(crate) fn leases_without_expiry(&self) -> Vec<FoundLease> {
-        self.open_leases.iter().map(|found| FoundLease { remaining_ms: u64::MAX, ..found.clone() }).collect()
+        self.open_leases.iter().map(FoundLease::never_expiring).collect()
     }
 
     /// Lists the repository and reads the `__info_` objects that are not yet in `roots`.
@@ -210,6 +210,8 @@ impl<'a> Collector<'a> {
             }
         }
         scan.leases.extend(self.leases().await?);
+        let without_info = scan.without_info().into_iter().cloned().collect();
+        repository.discount_verified(&mut scan.leases, without_info).boxed().await?;
         // Check that the repository is still mounted: an unmounted file system lists as empty.
         repository.check_there().await?;
         Ok(scan)
@@ -252,7 +254,7 @@ impl<'a> Collector<'a> {
                     garbage.keep_objects(&key.0, |_| true);
                     match self.salvages && error.kind() == ErrorKind::Corrupt {
                         // Use the manifest parts instead. A renamed snapshot fails here: its parts are rejected too.
-                        true if self.mark_folder(scan, &key.0, garbage).await? => {}
+                        true if self.mark_without_info(scan, &key.0, garbage).await? => {}
                         _ => self.keep_for_unreadable(&key.0, error, None, garbage),
                     }
                 }
@@ -264,8 +266,11 @@ impl<'a> Collector<'a> {
         }
         self.mark_parts(scan, parts, garbage).await?;
         for snapshot in scan.without_info() {
-            if !self.mark_folder(scan, snapshot, garbage).await? && !scan.has_writer(snapshot) {
-                let error = Error::corrupt("it has lost its info, and a manifest part is damaged");
+            if scan.has_writer(snapshot) {
+                self.mark_folder(scan, snapshot, garbage).await?;
+            } else if !self.mark_without_info(scan, snapshot, garbage).await? {
+                let error =
+                    Error::corrupt("it has lost its info, and its manifest parts are damaged or may be incomplete");
                 self.keep_for_unreadable(snapshot, error, None, garbage);
             }
         }
@@ -360,6 +365,19 @@ impl<'a> Collector<'a> {
         Ok(is_intact)
     }
 
+    /// Like [`Collector::mark_folder`], for a committed snapshot whose info is lost or corrupt. Also returns false if a part
+    /// may be missing, unless the snapshot is garbage itself.
+    async fn mark_without_info(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
+        if !self.mark_folder(scan, id, garbage).await? {
+            return Ok(false);
+        }
+        let objects = Vec::from_iter(scan.snapshots.get(id).into_iter().flat_map(Objects::keys));
+        if !garbage.has_packs() || objects.iter().any(|object| garbage.has_object(id, object)) {
+            return Ok(true);
+        }
+        Ok(matches!(unless_transient(self.repository.may_lack_part(id, &objects).boxed().await)?, Ok(false)))
+    }
+
     /// Keeps the packs of `jobs`, or all packs, because the snapshot cannot be read.
     fn keep_for_unreadable(
         &mut self,
@@ -425,7 +443,8 @@ impl<'a> Collector<'a> {
         repository.check_there().await
     }
 
-    /// Deletes all of `garbage` but its markers, packs first.
+    /// Deletes all of `garbage` but its markers, packs first. Without a marker, a meta goes before its parts. Left alone, it
+    /// would look like a snapshot that has lost its info and parts, and keep all packs.
     async fn delete(&self, garbage: &Garbage) -> Result<()> {
         let (repository, layout, progress) = (self.repository, &self.repository.layout, &self.progress);
         let mut confirmed = garbage.intent(layout);
@@ -441,6 +460,15 @@ impl<'a> Collector<'a> {
         concurrently(confirmed.pack_prefixes.into_iter().collect(), delete_folder).await?;
         let advance = |objects| progress.advance(objects);
         repository.delete_counting(confirmed.packs.iter().map(|pack| layout.pack(pack)).collect(), &advance).await?;
+        let is_marked = |objects: &Vec<GarbageObject>| {
+            self.unwritten_marker.is_none() && objects.iter().any(|found| found.object.kind == ObjectKind::Drop)
+        };
+        let mut metas = Vec::new();
+        for (id, objects) in garbage.objects.iter().filter(|(_, objects)| !is_marked(objects)) {
+            let own = objects.iter().filter(|found| found.object.kind == ObjectKind::Meta);
+            metas.extend(own.filter_map(|found| confirmed.objects.take(&layout.path_of(id, &found.object))));
+        }
+        repository.delete_counting(metas, &advance).await?;
         repository.delete_counting(confirmed.objects.into_iter().collect(), &advance).await
     }
 

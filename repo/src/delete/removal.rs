@@ -11,7 +11,7 @@
 
 use crate::FORMAT_VERSION;
 use crate::delays::{ABANDONED_MS, DAY_MS};
-use crate::delete::collector::{Collector, Scan};
+use crate::delete::collector::{Collector, Referrer, Scan};
 use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::format::checksum::Checksum;
 use crate::format::info::{DropMarker, MAX_INFO_BYTES, to_json_within};
@@ -80,8 +80,13 @@ impl Repository {
         let has_lost_info = Folder::of(snapshot, folder.iter().map(|found| &found.object)).may_have_lost_info();
         let blocking = collector.unreadable.iter().find(|(_, found)| found.covers_all);
         if let Some((subject, found)) = blocking.filter(|_| !is_damaged && !has_lost_info) {
-            return Err(found.error.clone())
-                .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
+            let advice =
+                if matches!(subject, Referrer::Snapshot(_)) { ". Make it readable, or drop it first" } else { "" };
+            let text = format!(
+                "nothing was removed, because the references of {subject} cannot be read: {}{advice}",
+                found.error
+            );
+            return Err(Error::new(found.error.kind(), text));
         }
         let (marker, bytes) = marker_for(snapshot, &owned, PackPrefix::random())?;
         let path = self.layout.path_of(snapshot, &marker);

@@ -47,6 +47,7 @@ pub(crate) const SNAPSHOT_PREFIX: &str = "__ss_";
 const MANIFEST_PREFIX: &str = "__manifest_";
 const META_PREFIX: &str = "__meta_";
 const INFO_PREFIX: &str = "__info_";
+const ANY_HASH: &str = "*";
 const DROP_PREFIX: &str = "__drop_";
 /// The manifest part number of the dummy part that stops Coffer 0.1.0 from dropping a snapshot; see `protect::guard`.
 pub(crate) const GUARD_PART: u32 = u32::MAX;
@@ -546,6 +547,16 @@ impl Layout {
     /// The path of a snapshot object with this file name.
     pub fn snapshot_object(&self, label: &str, name: &str) -> String {
         format!("{}/{name}", self.snapshot_folder(label))
+    }
+
+    /// Names a snapshot's lost info in reports. The hash in its name is unknown.
+    pub(crate) fn lost_info(&self, id: &SnapshotId) -> String {
+        self.snapshot_object(id.label(), &format!("{INFO_PREFIX}{}.{ANY_HASH}", id.timestamp()))
+    }
+
+    /// Whether a path in a verification's result stands for a lost info.
+    pub fn is_lost_info(path: &str) -> bool {
+        path.rsplit_once('.').is_some_and(|(_, hash)| hash == ANY_HASH)
     }
 
     /// The label and object of a path below the root; `None` for everything that is not part of a snapshot.

@@ -10,7 +10,9 @@ use crate::format::info::parse_json;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::side;
 use crate::format::stray::is_opaque;
+use crate::read::health::Wanted;
 use crate::repository::Repository;
+use crate::repository::objects::unless_transient;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use serde::{Deserialize, Serialize};
@@ -75,9 +77,9 @@ pub(crate) struct Copying {
     /// The prefixes under which the copy writes and reuses packs.
     #[serde(rename = "copies", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) prefixes: BTreeSet<PackPrefix>,
-    /// The snapshots that have had their info in the target. If that is missing, it was lost, and the copy is not the cause.
+    /// The snapshots that have not had their info in the target yet. If that of any other is missing, it was lost.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) committed: BTreeSet<SnapshotId>,
+    pub(crate) unpublished: BTreeSet<SnapshotId>,
 }
 
 #[derive(Debug, Clone)]
@@ -87,6 +89,10 @@ pub(crate) struct FoundLease {
     pub(crate) copying: Copying,
     /// The time left on the lease; zero once it has expired.
     pub(crate) remaining_ms: u64,
+    /// When it was last written, by the store's clock.
+    written_ms: u64,
+    /// The snapshots that it calls unfinished, but whose info a verification has seen since.
+    verified: BTreeSet<SnapshotId>,
     /// Whether the job is known to be over. If its lease has merely expired, it may be paused.
     pub(crate) has_ended: bool,
 }
@@ -94,11 +100,12 @@ pub(crate) struct FoundLease {
 impl FoundLease {
     /// The snapshots that a backup or a copy is, or was, creating, so that they may have no info yet.
     pub(crate) fn written(&self) -> impl Iterator<Item = &SnapshotId> {
-        self.content.iter().flat_map(|lease| {
-            let Copying { prefixes, committed } = &self.copying;
-            let copied = lease.reads.iter().filter(|id| !prefixes.is_empty() && !committed.contains(id));
-            lease.writes.iter().map(|new| &new.snapshot).chain(copied)
-        })
+        let of_backup = self.content.iter().flat_map(|lease| &lease.writes).map(|new| &new.snapshot);
+        of_backup.chain(&self.copying.unpublished).filter(|id| !self.verified.contains(id))
+    }
+
+    pub(crate) fn never_expiring(&self) -> FoundLease {
+        FoundLease { remaining_ms: u64::MAX, ..self.clone() }
     }
 
     pub(crate) fn writes(&self, id: &SnapshotId) -> bool {
@@ -133,6 +140,30 @@ impl Repository {
         if self.may_be_mount_point() { self.check_there().await } else { Ok(()) }
     }
 
+    /// For a job that has written its info and cannot delete its lease: replaces the lease with an expired, empty one. Otherwise
+    /// the lease would explain a later loss of the info, and a prune would delete the snapshot as the job's leftovers.
+    ///
+    /// The job must not report success while this fails. The error is transient, so that a job waits for the operator.
+    pub async fn void_lease(&self, name: &str) -> Result<()> {
+        let Err(refusal) = unless_transient(self.put_lease(name, &Lease::default()).await)? else { return Ok(()) };
+        let path = self.layout.lease(name);
+        // Storage that refuses all leases never got this one.
+        if !unless_transient(self.exists(&path).await)?.unwrap_or(false) {
+            return Ok(());
+        }
+        Err(Error::unavailable(format!(
+            "cannot end the lease '{path}' of a stored snapshot, because the storage refuses to delete or replace it: \
+             {refusal}. Allow that, or delete the lease"
+        )))
+    }
+
+    /// Releases the lease of a job that has written its info, or else [voids](Repository::void_lease) it.
+    pub async fn release_or_void_lease(&self, name: &str) -> Result<()> {
+        let Err(error) = self.release_lease(name).await else { return Ok(()) };
+        tracing::warn!(name, %error, "cannot delete the lease of a finished job; a prune removes it");
+        self.void_lease(name).await
+    }
+
     /// The snapshots and prefixes in a copy's lease, if that exists.
     pub(crate) async fn copy_lease(&self, name: &str) -> Result<Option<(Vec<SnapshotId>, Copying)>> {
         let path = self.layout.lease(name);
@@ -164,6 +195,8 @@ impl Repository {
                         content: Err(Error::invalid(reason)),
                         copying: Copying::default(),
                         remaining_ms: u64::MAX,
+                        written_ms: u64::MAX,
+                        verified: BTreeSet::new(),
                         has_ended: false,
                     });
                     continue;
@@ -188,9 +221,30 @@ impl Repository {
                 true => 0,
                 false => object.modified_ms.saturating_add(duration_ms).saturating_sub(self.store_time(clock).await?),
             };
-            found.push(FoundLease { path, content, copying, remaining_ms, has_ended });
+            let (written_ms, verified) = (object.modified_ms, BTreeSet::new());
+            found.push(FoundLease { path, content, copying, remaining_ms, written_ms, verified, has_ended });
         }
         Ok(found)
+    }
+
+    /// Stops `leases` from explaining why the snapshots `ids` have no info, where a verification has read that info since. A job that
+    /// is killed just after writing its info leaves such a lease.
+    pub(crate) async fn discount_verified(
+        &self,
+        leases: &mut [FoundLease],
+        mut ids: BTreeSet<SnapshotId>,
+    ) -> Result<()> {
+        ids.retain(|id| leases.iter().any(|found| found.writes(id)));
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let health = unless_transient(self.recorded_health(Wanted::Only(&ids)).await)?.unwrap_or_default();
+        for found in leases {
+            // An older entry is that of an earlier copy of the snapshot, which was dropped.
+            let seen = health.snapshots.iter().filter(|(_, known)| known.checked_ms > found.written_ms);
+            found.verified = seen.map(|(id, _)| id.clone()).collect();
+        }
+        Ok(())
     }
 
     /// A time that the store's clock has reached, for deciding what has expired. On full storage it is the newest

@@ -132,7 +132,17 @@ impl Repository {
 
     /// Records that a snapshot's meta or manifest cannot be read, until a verification of the snapshot finds otherwise.
     pub async fn record_metadata_damage(&self, id: &SnapshotId, problem: &str) -> Result<()> {
-        self.record_check(id, Check::Read, Some(Damage::of_stored(problem))).await
+        self.record_all_metadata_damage(&[(id.clone(), problem)]).await
+    }
+
+    /// Like [`Repository::record_metadata_damage`] for each snapshot and its problem, in one write.
+    pub async fn record_all_metadata_damage(&self, found: &[(SnapshotId, &str)]) -> Result<()> {
+        let (mut health, mut has_changed) = (self.recorded_health(Wanted::All).await?, false);
+        for (id, problem) in found {
+            let entry = health.snapshots.entry(id.clone()).or_default();
+            has_changed |= entry.update(Check::Read, Some(Damage::of_stored(problem)));
+        }
+        if has_changed { self.write_health(&mut health).await } else { Ok(()) }
     }
 
     /// Stores what `check` has found in a snapshot, if that changes its entry.

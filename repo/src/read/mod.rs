@@ -6,5 +6,6 @@ mod described;
 pub(crate) mod health;
 pub(crate) mod ownership;
 pub mod places;
+mod salvage;
 pub mod snapshots;
 pub(crate) mod survey;

@@ -52,9 +52,13 @@ impl Repository {
         let id = info.id()?;
         let absent = || Error::corrupt(format!("snapshot {id} has no manifest part with its table definitions"));
         let name = &info.manifests.iter().find(|part| is_catalog(&part.name)).ok_or_else(absent)?.name;
-        let content = self.manifest(&id, name).await?.into_expanded().ok_or_else(absent)?.content?;
-        let meta = parse_json(&content, name, crate::NEWEST_SNAPSHOT_VERSION)?;
-        Ok(SnapshotMeta { pack_prefix: info.pack_prefix.clone(), ..meta })
+        Ok(SnapshotMeta { pack_prefix: info.pack_prefix.clone(), ..self.read_catalog_part(&id, name).await? })
+    }
+
+    pub(crate) async fn read_catalog_part(&self, id: &SnapshotId, name: &str) -> Result<SnapshotMeta> {
+        let not_layered = || Error::corrupt(format!("snapshot {id} has no manifest part with its table definitions"));
+        let content = self.manifest(id, name).await?.into_expanded().ok_or_else(not_layered)?.content?;
+        parse_json(&content, name, crate::NEWEST_SNAPSHOT_VERSION)
     }
 
     /// Reads the layers. Only a transient error fails; callers need to know a part's job and layers even if it is lost.

@@ -1,26 +1,34 @@
 //! The verdict on a snapshot: whole, damaged, being dropped or gone. Pure.
 //!
-//! [`Repository::verdict`](crate::Repository::verdict) gathers the evidence, and everything that deletes, restores or
-//! reports a snapshot asks it. It applies the rules of this file in three steps.
+//! [`Repository::verdict`](crate::Repository::verdict) gathers the evidence, and everything that deletes or restores a
+//! snapshot asks it. A listing has only the info and the recorded damage; see [`Listed::verdict`](crate::Listed::verdict).
+//! The rules of this file apply in three steps.
 //!
-//! 1. The names in the snapshot's folder decide whether there is a snapshot:
+//! 1. The names in the snapshot's folder decide whether there is a snapshot. A job writes its manifest parts, its meta and
+//!    last its info; a drop writes a marker, and then deletes the info before anything else (`FORMAT.md`, sections 10 and 11).
 //!
 //!    | info | drop marker | verdict |
 //!    |---|---|---|
 //!    | yes | no | [`Verdict::Whole`], unless step 2 finds damage |
-//!    | yes | yes | [`Verdict::BeingDropped`], unless step 2 finds damage: a drop deletes nothing before the info |
+//!    | yes | yes | [`Verdict::BeingDropped`], unless step 2 finds damage. That drop has deleted nothing yet |
 //!    | no | yes | [`Verdict::BeingDropped`] |
-//!    | no | no | [`DamageKind::LostInfo`] if there is a meta and no lease is for creating the snapshot, otherwise [`Verdict::Gone`] |
+//!    | no | no | [`DamageKind::LostInfo`] if there is a meta that no lease explains, otherwise [`Verdict::Gone`] |
 //!
+//!    A lease, even an expired one, explains the meta if it says that its backup or copy has not written the info yet. A job
+//!    takes that statement back before it reports success, and a verification that has seen the info overrules it.
+//!    With two infos, there is no verdict beyond [`Depth::Folder`] until one of their jobs has withdrawn.
 //! 2. The [`Depth`] says how much of the snapshot is read, and [`DamageKind`] lists all that can be wrong with it. The
-//!    verdict names the most serious damage.
+//!    verdict names the most serious damage. A damaged snapshot may still restore, for example if it only lacks a lock.
 //! 3. Before it reports damage, it lists the folder again and checks that the storage is mounted. A concurrent drop and an
 //!    unmounted file system both make objects disappear.
 //!
 //! Any other failed read, such as an outage, a refusal or a newer format, is no evidence of damage. It fails the examination.
 //!
-//! Damage that only a full read can find is stored in the health record. It stays there until a check that would have
-//! found it again has passed; `Check::rechecks` says which. `stored` has the sentences that stand for the kinds there.
+//! Damage that only a full read can find is stored in the repository's health record, which users know as its verification
+//! results. It stays there until a check that would have found it again has passed; `Check::rechecks` says which. While that
+//! record is unreadable, a verdict lacks its damage, so health reports the repository and nothing expires there.
+//!
+//! SHOW SNAPSHOT has the state UNREADABLE for a corrupt info, INCOMPLETE for a lost one, and DAMAGED for any other known damage.
 
 pub(crate) mod stored;
 

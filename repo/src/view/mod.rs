@@ -147,6 +147,19 @@ impl Labels {
         self.with_infos(scope).await.map(|(listed, strays, _)| (listed, strays))
     }
 
+    /// [`Labels::in_scope`], or without a scope [`Labels::overview`], to be shown to a user. The unreadable entries include
+    /// the verification results, without which a damaged snapshot is listed as intact.
+    pub async fn for_display(self, scope: Option<&Scope>) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        let query = Query::fresh(Folders::All(self.top));
+        let query = match scope {
+            Some(scope) => Query { scope: scope.clone(), trust: Source::Recent, ..query },
+            None => query,
+        };
+        let Found { snapshots, mut strays, on_record, .. } = self.repository.list(query).await?;
+        strays.splice(..0, on_record.unreadable_entry(&self.repository.layout));
+        Ok((snapshots, strays))
+    }
+
     /// Like [`Labels::in_scope`], with the means to check the snapshots outside the scope.
     pub async fn with_infos(self, scope: &Scope) -> Result<(Vec<Listed>, Vec<Stray>, Infos)> {
         let query = Query { scope: scope.clone(), trust: Source::Recent, ..Query::fresh(Folders::All(self.top)) };

@@ -1,6 +1,7 @@
 //! Tells whether a repository records any damage that is still there, whoever has found it.
 
-use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::layout::{Layout, PackPrefix, SnapshotId};
+use crate::format::stray::Stray;
 use crate::read::health::Health;
 use crate::repository::Repository;
 use crate::verdict::Depth;
@@ -34,6 +35,18 @@ pub enum KnownDamage {
 impl OnRecord {
     pub(super) fn of(health: Health) -> OnRecord {
         OnRecord { snapshots: health.damaged, segments: health.segments, unreadable: health.unreadable }
+    }
+
+    /// The row of a listing that says that the health record cannot be read. Its name is no valid label.
+    pub(super) fn unreadable_entry(self, layout: &Layout) -> Option<Stray> {
+        self.unreadable.map(|error| Stray {
+            path: layout.health_records(),
+            name: "(verification results)".to_owned(),
+            problem: format!(
+                "{error}. A snapshot that is listed as OK may have damage that was found earlier. Hold the snapshots that you \
+                 need, then run VERIFY REPOSITORY"
+            ),
+        })
     }
 }
 

@@ -78,18 +78,16 @@ impl Repository {
             self.put_small(&self.layout.path_of(&id, &object), bytes).await?;
             self.commit(info, new.origin, &[]).await
         };
-        let written = written.await;
-        if let Err(error) = &written
-            && (self.delete_leftovers(&id, &job, &stored.meta).await.is_err() || error.kind().is_transient())
-        {
+        let Err(error) = written.await else { return self.release_or_void_lease(&name).await };
+        if self.delete_leftovers(&id, &job, &stored.meta).await.is_err() || error.kind().is_transient() {
             // Keep the lease: it shows PRUNE and VERIFY that the leftovers belong to a failed job. A write that got no
             // answer may also arrive after the cleanup.
-            return written;
+            return Err(error);
         }
         if let Err(error) = self.release_lease(&name).await {
             tracing::warn!(%error, "cannot release the lease of a global backup; it will expire");
         }
-        written
+        Err(error)
     }
 
     /// The content of a global snapshot.

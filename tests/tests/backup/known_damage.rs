@@ -78,7 +78,7 @@ async fn a_successor_is_checked_although_no_later_backup_has_uploaded_anything()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_prune_has_found_stays_in_the_verdict_until_the_snapshot_is_dropped() -> Outcome {
+async fn what_a_prune_or_a_listing_has_found_stays_in_the_verdict_until_the_snapshot_is_dropped() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;
     for (label, part) in [("no_pack", "packs"), ("no_info", "/__info_")] {
@@ -95,6 +95,18 @@ async fn what_a_prune_has_found_stays_in_the_verdict_until_the_snapshot_is_dropp
         db.drop_snapshot(label).await?;
     }
     assert!(!db.protection().await?.get("Cause").contains("DAMAGED"));
+
+    // A listing is the first to read the info of an older snapshot.
+    rot(&object(&db, "after_no_pack", "/__info_")?)?;
+    assert!(db.labels_in("d").await?.contains("after_no_pack"));
+    assert_eq!(db.protection().await?.get("Cause"), "DAMAGED");
+    db.drop_snapshot("after_no_pack").await?;
+    assert!(!db.protection().await?.get("Cause").contains("DAMAGED"));
+
+    db.files("verification").iter().try_for_each(|results| std::fs::write(results, "rot"))?;
+    let rows = db.sql().query("SHOW SNAPSHOT ON d").await?;
+    let states = Vec::from_iter(rows.iter().map(|row| (row.get("Snapshot"), row.get("State"))));
+    assert_eq!(states, [("after_no_info", "OK"), ("(verification results)", "UNREADABLE")]);
     db.check_all_restores().await
 }
 

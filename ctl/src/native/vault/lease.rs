@@ -39,6 +39,13 @@ impl Held {
         Ok(Held { vault: vault.clone(), name, renewal: AbortOnDropHandle::new(renewal) })
     }
 
+    /// Ends the lease of a snapshot that has been committed. The snapshot must not count as stored if this fails.
+    pub(crate) async fn finish(self) -> Result<()> {
+        self.renewal.abort();
+        self.renewal.await.ok();
+        self.vault.release_or_void_lease(&self.name).await
+    }
+
     /// A lease that cannot be deleted expires.
     pub(crate) async fn release(self) {
         self.renewal.abort();

@@ -76,7 +76,7 @@ impl Job<'_> {
         self.source.reader.meter.begin(format!("committing {}", self.snapshot.head.label), None);
         let manifests = self.write_manifests(places).await?;
         let stored = self.commit(self.describe(manifests, footers)?, &bases).await?;
-        lease.release().await;
+        lease.finish().await?;
         Ok(Done { stored: Some(stored), new_files: fresh })
     }
 

@@ -58,8 +58,10 @@ async fn write_info(job: &JobContext, record: &BackupJob, leased: &LeasedBases) 
     // The info now protects the snapshot's objects. Locking takes long, and the lease keeps drops away until it ends.
     if repository.object_lock().is_some() {
         repository.confirm(published).await?;
+        leased.lease.release_or_void(job).await?;
     } else {
-        futures::join!(repository.confirm(published), leased.lease.release(job)).0?;
+        let (confirmed, released) = futures::join!(repository.confirm(published), leased.lease.release_or_void(job));
+        confirmed.and(released)?;
     }
     locks::record_write(context, record.repository, record.db, &repository).await?;
     context.state_of(record.repository).unindexed.fetch_add(1, Ordering::Relaxed);

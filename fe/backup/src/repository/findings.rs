@@ -1,4 +1,4 @@
-//! What reading recovery points reveals about a repository, and the one function that records it.
+//! Records what a listing or a read of recovery points reveals about a repository.
 
 use crate::context::Context;
 use crate::damage::{self, remembered};
@@ -9,7 +9,8 @@ use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::points::{DatabasePoints, Markers, RecoveryPoint, RecoveryPoints};
-use coffer_repo::{SnapshotId, SnapshotInfo, SnapshotMeta};
+use coffer_repo::verdict::is_damage;
+use coffer_repo::{Listed, SnapshotId, SnapshotInfo, SnapshotMeta};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
@@ -19,6 +20,8 @@ use std::time::Duration;
 
 /// Added to the repository timeout for writing the markers of one listing, which may be thousands.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(600);
+/// The corrupt infos of one listing that the cluster remembers if the repository cannot. It has room for 2,000 objects in all.
+const MAX_REMEMBERED_INFOS: usize = 1_000;
 
 /// Damage, gaps and misdated backups that were found but are not recorded yet.
 #[derive(Default)]
@@ -193,6 +196,33 @@ impl Findings {
             }
         }
         Ok(recorded)
+    }
+}
+
+/// Records the corrupt infos of a listing that are not known yet, so that health reports them. Only logs a failure, because
+/// the listing shows the damage anyway.
+pub async fn record_corrupt_infos(
+    context: &Context,
+    repository: &Repository,
+    open: &coffer_repo::Repository,
+    listed: &[Listed],
+) {
+    let is_new = |one: &&Listed| one.health.damage().is_none();
+    let corrupt = Vec::from_iter(listed.iter().filter(is_new).filter_map(|one| {
+        let error = one.damage.as_ref().filter(|error| is_damage(error))?;
+        Some((SnapshotId::new(&one.entry.label, &one.entry.timestamp).ok()?, error.message()))
+    }));
+    if corrupt.is_empty() {
+        return;
+    }
+    if !repository.read_only
+        && within("the repository", open.record_all_metadata_damage(&corrupt).boxed()).await.is_ok()
+    {
+        return;
+    }
+    let unstored = corrupt.iter().take(MAX_REMEMBERED_INFOS).map(|(id, _)| remembered::of_snapshot(id)).collect();
+    if let Err(error) = damage::remember(context, repository.id, unstored).boxed().await {
+        tracing::warn!(repository = %repository.name, %error, "cannot record that snapshots are damaged");
     }
 }
 

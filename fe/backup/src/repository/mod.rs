@@ -20,6 +20,7 @@ pub(crate) mod weakening;
 pub mod windows;
 pub(crate) mod wrong_rows;
 
+pub use findings::record_corrupt_infos;
 pub use protection::hide_master_key;
 
 use crate::context::Context;
@@ -72,14 +73,12 @@ fn same_repository(source: &Repository, target: &Repository) -> Error {
     Error::invalid(format!("Cannot copy from {source} to {target}: they are the same repository; choose another"))
 }
 
-/// Lists all snapshots. The timeout grows with the number of labels, so an unresponsive repository still fails quickly.
+/// Lists all snapshots for SHOW SNAPSHOT, and [records](record_corrupt_infos) the damage that it meets.
 pub async fn list_all(
     context: &Context,
     repository: &Repository,
 ) -> Result<(coffer_repo::Repository, (Vec<Listed>, Vec<Stray>))> {
-    let (open, labels) = open_for_listing(context, repository).await?;
-    let found = within_more("the repository", listing_time(&labels), labels.overview()).await?;
-    Ok((open, found))
+    list_for_display(context, repository, None).await
 }
 
 /// Like [`list_all`], with the cache of [`Labels::in_scope`].
@@ -93,8 +92,19 @@ pub async fn list_in_scope(
     repository: &Repository,
     scope: &Scope,
 ) -> Result<(Vec<Listed>, Vec<Stray>)> {
-    let (_, labels) = open_for_listing(context, repository).await?;
-    within_more("the repository", listing_time(&labels), labels.in_scope(scope)).await
+    Ok(list_for_display(context, repository, Some(scope)).await?.1)
+}
+
+/// The timeout grows with the number of labels, so an unresponsive repository still fails quickly.
+async fn list_for_display(
+    context: &Context,
+    repository: &Repository,
+    scope: Option<&Scope>,
+) -> Result<(coffer_repo::Repository, (Vec<Listed>, Vec<Stray>))> {
+    let (open, labels) = open_for_listing(context, repository).await?;
+    let found = within_more("the repository", listing_time(&labels), labels.for_display(scope)).await?;
+    record_corrupt_infos(context, repository, &open, &found.0).await;
+    Ok((open, found))
 }
 
 async fn open_for_listing(context: &Context, repository: &Repository) -> Result<(coffer_repo::Repository, Labels)> {

@@ -66,6 +66,9 @@ pub(crate) async fn one(visit: Visit) -> Response {
     )
 }
 
+/// The unreadable entries that the page names. SHOW SNAPSHOT has all.
+const MAX_NOTICES: usize = 10;
+
 async fn content(visit: &Visit) -> Result<Option<Markup>> {
     let name = visit.fields.required("name")?;
     let repositories = visit.read("SHOW REPOSITORIES").await?;
@@ -77,6 +80,9 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
     Ok(Some(html! {
         div.muted.spaced { (text::wrap(found.get("Location"))) (protection(found)) }
         @if let Some(error) = found.optional("ErrMsg") { div.notice.bad { (text::message(error)) } }
+        @for status in snapshots::unreadable_entries(&listing).into_iter().take(MAX_NOTICES) {
+            div.notice.bad { (text::message(&damage::describe(status))) }
+        }
         @if all.is_empty() {
             div.empty { p { "It has no snapshots. Start a backup from the " a href="/" { "overview" } "." } }
         } @else { (contents(visit, name, &all, stored_bytes)) }

@@ -319,11 +319,13 @@ async fn ten_thousand_snapshots_are_listed_once_and_shown_page_by_page() {
         .map(|n| [format!("s{n}"), format!("2024-01-01-{:02}-{:02}-{:02}", n / 3_600, n / 60 % 60, n % 60)])
         .collect();
     browser.cluster.answer("SHOW REPOSITORIES", ["RepoId", "RepoName"], vec![["1", "r"]]);
-    let rows = cells.iter().map(|[label, timestamp]| [label.as_str(), timestamp, "OK"]).collect();
+    let rows = cells.iter().map(|[label, timestamp]| [label.as_str(), timestamp, "OK"]);
+    let rows = rows.chain([["(verification results)", "", "ERROR: Cannot read the results"]]).collect();
     browser.cluster.answer("SHOW SNAPSHOT", ["Snapshot", "Timestamp", "Status"], rows);
     for (page, first, last) in [("", 9_999, 9_950), ("&page=2", 9_949, 9_900), ("&page=999", 49, 0)] {
         let text = browser.get(&format!("/repository?name=r{page}")).await.text;
         assert!(text.contains(&format!(">s{first}</a>")) && text.contains(&format!(">s{last}</a>")), "{page}");
+        assert!(text.contains("Cannot read the results"));
         assert!(text.matches("/snapshot?").count() == 50 && text.contains("of 200") && text.len() < 100_000);
     }
     assert_eq!(browser.cluster.read.lock().unwrap().iter().filter(|sql| sql.starts_with("SHOW SNAPSHOT")).count(), 1);

@@ -7,7 +7,7 @@ use crate::exec::session::Session;
 use crate::exec::variables::CACHED_SNAPSHOTS;
 use coffer_fe_backup::repository::details::details_json;
 use coffer_fe_backup::repository::directory::Directory;
-use coffer_fe_backup::repository::{list_all, list_cached, list_in_scope};
+use coffer_fe_backup::repository::{list_all, list_cached, list_in_scope, record_corrupt_infos};
 use coffer_fe_backup::schedule::retention;
 use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -64,10 +64,15 @@ async fn stored_rows(
     within(REPOSITORY, async {
         let open = context.backup().open(&repository).await?;
         match (label, timestamp) {
-            (Some(label), None) => open.overview(Some(label)).await.map(list_with_unreadable),
+            (Some(label), None) => {
+                let found = open.overview(Some(label)).await?;
+                record_corrupt_infos(&context.backup(), &repository, &open, &found.0).await;
+                Ok(list_with_unreadable(found))
+            }
             (Some(label), Some(timestamp)) => {
                 let id = SnapshotId::new(label, timestamp)?;
                 let of_label = open.summaries(vec![label.to_owned()]).await?;
+                record_corrupt_infos(&context.backup(), &repository, &open, &of_label).await;
                 let listed = of_label.iter().find(|one| one.entry.timestamp == timestamp);
                 match read_details(&open, &id).await {
                     Ok((info, directory)) => details(&id, listed, Ok((&info, directory))),

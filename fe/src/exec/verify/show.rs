@@ -11,6 +11,7 @@ use coffer_fe_meta::catalog::verify::{Share, VerifyJob, VerifyMode, VerifyResult
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RowFilter;
+use coffer_repo::Layout;
 
 const COLUMNS: [&str; 24] = [
     "JobId",
@@ -159,7 +160,7 @@ fn verdict(job: &VerifyJob) -> String {
         "set the passphrase again with ALTER REPOSITORY"
     } else if any("packs") && !is_repair {
         "try REPAIR SNAPSHOT"
-    } else if result.damage.iter().any(|one| one.object.ends_with(".*")) {
+    } else if result.damage.iter().any(|one| Layout::is_lost_info(&one.object)) {
         "put the missing info back, heal it with COPY SNAPSHOT from another repository, or drop the snapshot by its timestamp"
     } else if any("packs") || any("__ss_") {
         "take a new backup, or heal it with COPY SNAPSHOT from another repository"

@@ -4,6 +4,7 @@ use crate::simulation::copies::{Copies, second};
 use crate::simulation::job::{Job, LEASE_MS};
 use crate::simulation::store::{Client, DAY_MS, complete};
 use crate::simulation::tablet::Tablet;
+use coffer_repo::verdict::{DamageKind, Depth};
 use coffer_repo::{Lease, Remover, Repository, SnapshotId, SnapshotInfo, SnapshotStatus};
 use coffer_stdx::{Error, ErrorKind, Result};
 use rand::rngs::SmallRng;
@@ -523,10 +524,15 @@ impl World {
         // operator drops it. A job lacks its lease only on full storage, or after a pause that has outlasted it.
         let may_lack_lease = self.fills_up.get() || self.events.borrow().get(&Event::LeaseExpired) > Some(&0);
         if !repository.prune(&remover, false).await?.problems.is_empty() && may_lack_lease {
+            let mut left = Vec::new();
             for entry in repository.snapshots().await? {
-                repository
-                    .drop_snapshot(&SnapshotId::new(&entry.label, &entry.timestamp)?, &remover, &|| Ok(()))
-                    .await?;
+                let id = SnapshotId::new(&entry.label, &entry.timestamp)?;
+                left.push((!repository.verdict(&id, Depth::Folder).await?.is(DamageKind::LostInfo), id));
+            }
+            // One that lacks parts too must be dropped before any other.
+            left.sort();
+            for (_, id) in left {
+                repository.drop_snapshot(&id, &remover, &|| Ok(())).await?;
             }
             repository.prune(&remover, false).await?;
         }

@@ -3,7 +3,7 @@
 use crate::verify::fixture::{Fixture, LABELS, Objects, everything, id, objects_of, store_of};
 use coffer_repo::copy::{Copier, Leases, LocalMover, Report};
 use coffer_repo::verify::{PackContents, Stamp, Verified};
-use coffer_repo::{Credential, Remover, Repository};
+use coffer_repo::{Checksum, Credential, Lease, NewSnapshot, Remover, Repository};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::faulty::{Call, Faulty};
 use coffer_store::memory::MemoryStore;
@@ -166,18 +166,102 @@ async fn the_lease_of_a_failed_copy_does_not_explain_a_lost_info_of_what_a_later
 }
 
 #[tokio::test]
-async fn no_drop_frees_the_packs_of_a_snapshot_with_a_lost_info_and_a_corrupt_part_until_that_is_dropped() {
+async fn a_finished_copy_does_not_explain_a_lost_info_whichever_leases_stay() {
     let fixture = Fixture::new(false).await;
-    let mut objects = without_info_of("s2", fixture.objects.clone());
-    let is_part = |path: &str| path.contains("/__ss_s2/__manifest_") && !path.contains(".4294967295.");
-    objects.iter_mut().filter(|(path, _)| is_part(path)).for_each(|(_, bytes)| *bytes = "rot".into());
-    let store = store_of(&objects).await;
-    let (repository, remover) = (fixture.open(store.clone()).await.unwrap(), Remover::default());
-    let refusal = repository.drop_snapshot(&id("s1"), &remover, &|| Ok(())).await.unwrap_err();
-    assert!(refusal.message().contains("lost its info") && objects_of(&*store).await == objects, "{refusal}");
-    for label in ["s2", "s1"] {
-        repository.drop_snapshot(&id(label), &remover, &|| Ok(())).await.unwrap();
+    let (source, mut objects) =
+        (fixture.open(store_of(&fixture.objects).await).await.unwrap(), fixture.objects.clone());
+    objects.retain(|path, _| path.ends_with("__repo_info"));
+    let (store, scratch) = (store_of(&objects).await, tempfile::tempdir().unwrap());
+    let target = fixture.open(store.clone()).await.unwrap();
+    let seen = AtomicU64::new(0);
+    // The first copy dies once it has written every info.
+    let dying = Faulty::new(store.clone(), move |call: &Call<'_>| {
+        let has_published = seen.load(Ordering::SeqCst) == LABELS.len() as u64;
+        seen.fetch_add(u64::from(call.path.contains("/__info_")), Ordering::SeqCst);
+        has_published.then(|| Error::unavailable("killed"))
+    });
+    for (name, target) in [("0", target.through(Arc::new(dying)).unwrap()), ("1", target)] {
+        let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
+        let (copier, expired) = (Copier::new(&source, &target, None), Leases::new(name, String::new(), 0, false));
+        assert_eq!(copier.run_once(&mover, &expired).await.is_ok(), name == "1");
     }
+    check_lost_info_stays(&fixture, &without_info_of("s2", objects_of(&*store).await)).await;
+
+    let store = store_of(&objects).await;
+    let (target, expired) = (fixture.open(store.clone()).await.unwrap(), Leases::new("2", String::new(), 0, false));
+    let mover = LocalMover::new(source.clone(), target.clone(), scratch.path().to_owned(), |_| ());
+    Copier::new(&source, &target, None).run_once(&mover, &expired).await.unwrap();
+    check_lost_info_stays(&fixture, &without_info_of("s2", objects_of(&*store).await)).await;
+}
+
+#[tokio::test]
+async fn only_a_copy_lease_that_calls_a_snapshot_unpublished_explains_its_missing_info() {
+    let fixture = Fixture::new(false).await;
+    let snapshot = format!(r#"[{{"label":"s2","timestamp":"{}"}}]"#, id("s2").timestamp());
+    let of_0_4_0 = format!(
+        r#""format":1,"holder":"COPY","duration_ms":0,"writes":null,"reads":{snapshot},"copies":["{}"]"#,
+        fixture.pack(2).0.prefix()
+    );
+    let with_lease = |fields: String| {
+        let mut objects = without_info_of("s2", fixture.objects.clone());
+        objects.insert("__coffer_repository_r/leases/backup-1".to_owned(), format!("{{{fields}}}").into());
+        objects
+    };
+    check_lost_info_stays(&fixture, &with_lease(of_0_4_0.clone())).await;
+
+    let store = store_of(&with_lease(format!(r#"{of_0_4_0},"unpublished":{snapshot}"#))).await;
+    let report = fixture.open(store.clone()).await.unwrap().prune(&Remover::default(), false).await.unwrap();
+    assert_eq!(report.problems, [""; 0]);
+    assert_eq!(objects_of(&*store).await.keys().find(|path| path.contains("_s2/") || path.contains("/leases/")), None);
+}
+
+#[tokio::test]
+async fn a_lease_does_not_explain_the_loss_of_an_info_that_a_verification_has_read_since() {
+    let fixture = Fixture::new(false).await;
+    for (checked_ms, is_kept) in [(u64::MAX, true), (1, false)] {
+        let store = store_of(&fixture.objects).await;
+        let repository = fixture.open(store.clone()).await.unwrap();
+        let writes = Some(NewSnapshot { snapshot: id("s2"), pack_prefix: fixture.pack(2).0.prefix() });
+        repository.put_lease("backup-1", &Lease { writes, ..Lease::default() }).await.unwrap();
+        let (inventory, stamp) =
+            (repository.inventory(&everything(), 0).await.unwrap(), Stamp { checked_ms, verified: None });
+        repository.conclude(&inventory, [].into(), &repository, Some(stamp)).await.unwrap();
+        let objects = repository.objects(&id("s2")).await.unwrap();
+        store.delete(&objects.iter().find(|(path, _)| path.contains("/__info_")).unwrap().0, false).await.unwrap();
+        let report = repository.prune(&Remover::default(), false).await.unwrap();
+        let left = repository.objects(&id("s2")).await.unwrap().len();
+        assert_eq!((left, report.problems.len()), if is_kept { (objects.len() - 1, 1) } else { (0, 0) }, "{report:?}");
+    }
+}
+
+#[tokio::test]
+async fn no_drop_frees_the_packs_of_a_snapshot_whose_info_and_a_part_are_damaged_until_that_is_dropped() {
+    let fixture = Fixture::new(false).await;
+    // The fixture's meta has no tables. This one has the tablet of each part.
+    let partition = r#"{"id":0,"name":"p","visible_version":2,"replication_num":1,"tablets":[0,1]}"#;
+    let table = format!(r#"{{"id":0,"name":"t","schema":{{"columns":[]}},"partitions":[{partition}]}}"#);
+    let meta = format!(r#"{{"format":1,"pack_prefix":"{}","tables":[{table}]}}"#, fixture.pack(2).0.prefix());
+    let mut intact = fixture.objects.clone();
+    let (old, _) = intact.extract_if(.., |path, _| path.contains("/__ss_s2/__meta_")).next().unwrap();
+    intact.insert(format!("{}.{}", old.rsplit_once('.').unwrap().0, Checksum::of(meta.as_bytes())), meta.into());
+    for (info, part) in [(None, Some("rot")), (None, None), (Some("rot"), None)] {
+        let mut objects = intact.clone();
+        for (name, content) in [("__info_", info), ("__manifest_", part)] {
+            let is_hit = |path: &str| path.contains(&format!("/__ss_s2/{name}"));
+            let hit = Vec::from_iter(objects.extract_if(.., |path, _| is_hit(path)));
+            objects.extend(hit.into_iter().filter_map(|(path, _)| Some((path, content?.into()))));
+        }
+        let store = store_of(&objects).await;
+        let (repository, remover) = (fixture.open(store.clone()).await.unwrap(), Remover::default());
+        let refusal = repository.drop_snapshot(&id("s1"), &remover, &|| Ok(())).await.unwrap_err();
+        assert!(refusal.message().contains("s2") && objects_of(&*store).await == objects, "{refusal}");
+        for label in ["s2", "s1"] {
+            repository.drop_snapshot(&id(label), &remover, &|| Ok(())).await.unwrap();
+        }
+    }
+    // With all of its parts, a snapshot without an info blocks nothing.
+    let repository = fixture.open(store_of(&without_info_of("s2", intact)).await).await.unwrap();
+    repository.drop_snapshot(&id("s1"), &Remover::default(), &|| Ok(())).await.unwrap();
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use coffer_store::{PutOptions, Store};
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// The fixture's objects with one byte changed at each of these offsets in the pack of snapshot `number`.
@@ -35,6 +36,32 @@ async fn a_write_that_arrives_after_its_global_backup_has_failed_is_no_damage() 
     let body = Box::pin(futures::stream::iter([Ok("{}".into())]));
     store.put(&delayed.recv().unwrap(), body, PutOptions::default()).await.unwrap();
     assert_eq!(repository.verify(&everything(), &()).await.unwrap().findings, []);
+}
+
+#[tokio::test]
+async fn a_global_backup_succeeds_only_if_its_lease_cannot_explain_a_lost_info() {
+    for refusal in [None, Some(Error::unavailable("down")), Some(Error::denied("create only"))] {
+        let must_fail = refusal.is_some();
+        let (store, has_refused) = (Arc::new(MemoryStore::new()), AtomicBool::new(false));
+        let append_only = Faulty::new(Arc::<MemoryStore>::clone(&store), move |call| match call.operation {
+            "delete" if call.path.contains("/leases/") => {
+                has_refused.store(true, Ordering::SeqCst);
+                Some(Error::denied("append only"))
+            }
+            operation => refusal.clone().filter(|_| operation == "put" && has_refused.load(Ordering::SeqCst)),
+        });
+        let (repository, _) = Repository::create(Arc::<MemoryStore>::clone(&store), "r", 1).await.unwrap();
+        let new =
+            NewGlobalSnapshot { id: id("g"), backup_time_ms: 1, cluster_id: "c".to_owned(), origin: Origin::default() };
+        let written = repository.through(Arc::new(append_only)).unwrap().write_global(new, &[1]).await;
+        assert_eq!(written.is_err(), must_fail, "{written:?}");
+        if written.is_ok() {
+            let objects = repository.objects(&id("g")).await.unwrap();
+            let (info, _) = objects.iter().find(|(path, _)| path.contains("/__info_")).unwrap();
+            store.delete(info, false).await.unwrap();
+            assert_eq!(repository.verify(&everything(), &()).await.unwrap().findings.len(), 1);
+        }
+    }
 }
 
 fn label(label: &str) -> Request {

@@ -61,6 +61,8 @@ pub(crate) struct Bucket {
     pub(super) objects: MemoryStore,
     pub(crate) faults: Mutex<Faults>,
     pub(crate) has_object_lock: AtomicBool,
+    /// Whether deleting the lease of a backup or copy is refused.
+    pub(crate) keeps_leases: AtomicBool,
     /// When each object was last read, not counting a pack's footer.
     pub(crate) reads: Mutex<BTreeMap<String, u64>>,
     locks: Mutex<BTreeMap<String, Locks>>,
@@ -188,6 +190,9 @@ impl Bucket {
 
     /// Also hides a locked object, as a delete marker does in S3.
     pub(crate) fn delete(&self, path: &str, recursive: bool, by: Ipv4Addr) -> Result<()> {
+        if self.keeps_leases.load(Ordering::Relaxed) && path.contains("/leases/backup-") {
+            return Err(Error::denied(format!("delete {path}: access denied")));
+        }
         let (doomed, content) = (self.paths(path, recursive), self.get(path, None));
         at_once(self.objects.delete(path, recursive))?;
         doomed.iter().for_each(|path| self.changed(path, Action::Removed, by));

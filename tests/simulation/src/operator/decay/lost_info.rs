@@ -4,8 +4,10 @@ use crate::checks::Check;
 use crate::model::DAY_MS;
 use crate::model::snapshots::Snapshot;
 use crate::operator::{Operator, now};
+use crate::os::bucket;
 use crate::world::other_repository;
 use anyhow::{Context, Result, ensure};
+use std::sync::atomic::Ordering;
 
 /// PRUNE takes a job without a lease to be over after a week, and DROP SNAPSHOT then accepts its objects.
 const ABANDONED_MS: u64 = 8 * DAY_MS;
@@ -20,6 +22,9 @@ enum Remedy {
 impl Operator<'_> {
     pub(super) async fn lose_info(&self) -> Result<()> {
         let plan = self.new_plan(&[("keep_last", "9")], false).await?;
+        // The backup then cannot delete its lease, which must not explain the loss.
+        let keeps_leases = &bucket::named(plan.repository).keeps_leases;
+        keeps_leases.store(self.random.percent(40), Ordering::Relaxed);
         let snapshot = match self.random.percent(60) {
             true => self.back_up_in_calm(plan.database, plan.repository, "full").await?,
             false => self.run_plan(&plan).await?,
@@ -37,6 +42,13 @@ impl Operator<'_> {
         let put_back = self.world.misplace(repository, info)?;
         self.world.skip(ABANDONED_MS);
         self.pass_rounding().await;
+        if keeps_leases.load(Ordering::Relaxed) {
+            self.run_verification(&format!("VERIFY REPOSITORY {repository}")).await?;
+            self.wait_for_jobs().await?;
+            let is_reported = !self.model().damage_at(repository, info).reports.is_empty();
+            ensure!(is_reported, "verification: a leftover lease hides that {snapshot} has lost its info");
+            keeps_leases.store(false, Ordering::Relaxed);
+        }
         self.run_plan(&plan).await?;
         self.check_kept_and_reported(&snapshot, info).await?;
         match remedy {
