@@ -5,7 +5,7 @@
 //! are protected by [`crate::protect::intent`], which does not depend on time.
 
 use crate::FORMAT_VERSION;
-use crate::delays::UNREADABLE_LEASE_MS;
+use crate::delays::{MAX_WRITE_MS, UNREADABLE_LEASE_MS};
 use crate::format::info::parse_json;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::side;
@@ -36,6 +36,8 @@ pub struct Lease {
 
 /// How the `holder` of an attachment's lease starts, in every release.
 const ATTACHMENT: &str = "attached database '";
+/// The same for a global backup.
+pub(crate) const GLOBAL_BACKUP: &str = "global backup of cluster ";
 
 impl Lease {
     /// The lease of a snapshot that is attached as a database. Unlike a restore, that reads nothing from the archive.
@@ -102,6 +104,13 @@ impl FoundLease {
     pub(crate) fn written(&self) -> impl Iterator<Item = &SnapshotId> {
         let of_backup = self.content.iter().flat_map(|lease| &lease.writes).map(|new| &new.snapshot);
         of_backup.chain(&self.copying.unpublished).filter(|id| !self.verified.contains(id))
+    }
+
+    /// The snapshot of a global backup whose last write may still be on its way. Other jobs have a leader that cleans up again.
+    pub(crate) fn awaited(&self, now_ms: u64) -> Option<&SnapshotId> {
+        let lease = self.content.as_ref().ok().filter(|lease| lease.holder.starts_with(GLOBAL_BACKUP))?;
+        let is_recent = now_ms.saturating_sub(self.written_ms) < MAX_WRITE_MS;
+        lease.writes.as_ref().filter(|_| is_recent).map(|new| &new.snapshot)
     }
 
     pub(crate) fn never_expiring(&self) -> FoundLease {

@@ -8,7 +8,7 @@ use crate::format::checksum::Checksum;
 use crate::format::info::{Content, MetaRef, Origin, SnapshotInfo, Totals, parse_json, to_json_within};
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
-use crate::protect::lease::{Lease, NewSnapshot};
+use crate::protect::lease::{GLOBAL_BACKUP, Lease, NewSnapshot};
 use crate::repository::Repository;
 use coffer_stdx::{Error, Result};
 use serde::de::DeserializeOwned;
@@ -72,7 +72,7 @@ impl Repository {
             shared_prefixes: None,
         };
         let (name, writes) = (format!("backup-{job}"), Some(NewSnapshot { snapshot: id.clone(), pack_prefix: job }));
-        let holder = format!("global backup of cluster {}", info.cluster_id);
+        let holder = format!("{GLOBAL_BACKUP}{}", info.cluster_id);
         self.put_lease(&name, &Lease { holder, duration_ms: GLOBAL_LEASE_MS, writes, reads: Vec::new() }).await?;
         let written = async {
             self.put_small(&self.layout.path_of(&id, &object), bytes).await?;

@@ -3,7 +3,7 @@
 use crate::archive::{START, records, store, write};
 use crate::sample;
 use coffer_repo::verify::{Depth, Request, Scope, Selection};
-use coffer_repo::{Lease, NewSnapshot, PackId, Remover, Repository};
+use coffer_repo::{Lease, NewSnapshot, PackId, Remover, Repository, SnapshotMeta};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -109,6 +109,25 @@ async fn an_abandoned_job_keeps_its_lease_for_as_long_as_its_meta() {
     repository.release_lease("restore-2").await.unwrap();
     assert_eq!(prune(&repository).await, [""; 0]);
     assert!(["/__ss_", "/packs/", "/leases/"].iter().all(|part| named(dir.path(), part).is_empty()));
+}
+
+#[tokio::test]
+async fn the_expired_lease_of_a_global_backup_waits_a_day_for_its_meta() {
+    for (days, arrives, stays) in [(0, false, true), (0, true, false), (2, false, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let repository = Repository::create(store(dir.path()), "golden", 1).await.unwrap().0;
+        let writes = Some(NewSnapshot { snapshot: sample::id(), pack_prefix: sample::pack_id().prefix() });
+        let lease = Lease { holder: "global backup of cluster c".to_owned(), writes, ..Lease::default() };
+        repository.put_lease("backup-1", &lease).await.unwrap();
+        age(named(dir.path(), "/leases/"), days);
+        assert_eq!(prune(&repository).await, [""; 0]);
+        if arrives {
+            let meta = SnapshotMeta { pack_prefix: sample::pack_id().prefix().to_string(), ..sample::meta() };
+            repository.write_meta(&sample::id(), &meta).await.unwrap();
+            assert_eq!((damaged_objects(&repository).await, prune(&repository).await), (0, Vec::new()));
+        }
+        assert_eq!((named(dir.path(), "/leases/").len(), named(dir.path(), "/__ss_").len()), (stays.into(), 0));
+    }
 }
 
 #[tokio::test]
