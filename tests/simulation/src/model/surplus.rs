@@ -58,7 +58,9 @@ impl Model {
     /// A schedule does not own what a COPY statement has brought, or what a metadata import has made it forget.
     fn certainly_owns(&self, schedule: &Schedule, snapshot: &Snapshot) -> bool {
         if snapshot.repository == schedule.repository {
-            return schedule.revived_ms.is_some() || !(snapshot.is_copy || schedule.was_rolled_back);
+            // ADOPT SNAPSHOTS takes only the copies that are there already.
+            let is_adopted = schedule.revived_ms.is_some_and(|ms| !snapshot.is_copy || snapshot.written_ms < ms);
+            return is_adopted || !(snapshot.is_copy || schedule.was_rolled_back);
         }
         let taken_ms = self.original(&snapshot.label).map_or(0, |original| original.written_ms);
         let copies = [format!("COPY REPOSITORY {}", schedule.repository), format!("COPY SNAPSHOT {}", snapshot.label)];

@@ -1,8 +1,9 @@
 //! A restore is the first to meet damage. Its cluster must remember that, even for a READ ONLY repository.
 
 use crate::checks::Check;
+use crate::model::damage::Report;
 use crate::operator::repositories::Access;
-use crate::operator::{Operator, tolerate};
+use crate::operator::{Operator, now, tolerate};
 use anyhow::{Context, Result, ensure};
 
 impl Operator<'_> {
@@ -25,6 +26,11 @@ impl Operator<'_> {
         let points = self.recovery_points(name).await?;
         let offered = points.iter().find(|point| point["Snapshot"] == *label && point["State"] == "RESTORABLE");
         ensure!(offered.is_none(), "damage: a restore has failed on {snapshot}, but {name} lists {offered:?}");
+        if name == plan.repository {
+            let report = Report { cluster: self.cluster.name, label: label.clone(), seen_ms: now() };
+            self.model().damage_at(plan.repository, pack).reports.push(report);
+            self.health().await?;
+        }
         put_back()?;
         self.confirm_healed(&snapshot, name).await?;
         Check::RestoreRemembered.passed();
