@@ -54,6 +54,9 @@ pub(crate) trait JobKind: Send + Sync + 'static {
     /// Fills in the planner's memory before the first plan.
     async fn prepare(&self, _: &JobContext, _: &mut Memory) {}
 
+    /// Updates the planner's memory before each plan.
+    fn refresh(&self, _: &JobContext, _: &Facts, _: &mut Memory) {}
+
     /// The unchanged partitions that a backup reuses from its bases. Called only if [`JobKind::prepare`] set a tentative list.
     async fn carried(&self, _: &JobContext) -> Carried {
         Carried::default()

@@ -73,6 +73,8 @@ pub struct Memory {
     pub fatal: Option<Error>,
     /// For a restore: the cached assignment of download tasks.
     pub(crate) placement: PlacementCache,
+    /// For a restore: the free space of each backend that has reported it.
+    pub(crate) room: BTreeMap<BackendId, u64>,
     /// The progress of a verification job; unused by other kinds.
     pub verifying: Verifying,
     pub(crate) timeouts: Timeouts,
@@ -225,6 +227,7 @@ impl Memory {
         self.again.remove(&part);
         if let Some(backend) = task.backend {
             self.stalled.record_progress(backend);
+            self.done.remove(&Key::Activate(backend));
         }
         self.done.insert(Key::Download(part));
     }

@@ -1,6 +1,7 @@
 //! A restore as a kind of job.
 
 use super::damage::{self, Assessment};
+use super::submit::sizes;
 use super::tasks::{self, Downloads};
 use crate::damage::remembered;
 use crate::job::action::{Action, Fact, Key, Task};
@@ -115,6 +116,10 @@ impl JobKind for Restoring {
 
     async fn prepare(&self, _: &JobContext, memory: &mut Memory) {
         memory.placement = self.downloads.placement.share();
+    }
+
+    fn refresh(&self, job: &JobContext, facts: &Facts, memory: &mut Memory) {
+        memory.room = sizes::rooms(&job.context.backends, facts.backends.keys().copied());
     }
 
     async fn renew_lease(&self, job: &JobContext) -> Result<()> {

@@ -9,7 +9,7 @@
 //! (COMMITTING), so readers see either the old tables or the new ones, which are readable at once. The replaced tablets
 //! lose their claim and are dropped.
 //!
-//! If a disk fails in between, the job returns from COMMIT to DOWNLOADING and downloads the lost tablets again.
+//! If a disk or a backend fails in between, the job returns from COMMIT to DOWNLOADING and downloads the lost tablets again.
 //!
 //! Download tasks depend only on the job record (`placement`), so all leaders number them alike. A lost backend's
 //! replicas move to others (`lost_backend`). A crash before the switch leaves the old data intact, and the next leader
@@ -64,8 +64,8 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         RestoreState::Download => advance(job, facts, RestoreStep::Downloading),
         RestoreState::Downloading { done } => download(job, done, memory, &placement, facts),
         RestoreState::Commit => {
-            if let Some(actions) = download_again(job, memory, &placement) {
-                return actions;
+            if (1..).zip(&placement.parts).any(|(number, part)| is_lost(memory, number, part)) {
+                return back_to_downloading(job, memory, &placement);
             }
             let actions = run_on_all_backends(job, memory, &placement, facts, Key::Activate, RestoreStep::Committing);
             // Wait for previously committed loads to become visible, so that the replaced data can be recovered. The
@@ -131,7 +131,9 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
         let fails_alone = memory.failures(Key::Download(task)) >= READER_FAILURES && !facts.repository_away;
         facts.up(placement.backend(task)) && !fails_alone && !memory.stalled.is_cut_off(placement.backend(task))
     };
-    let mut actions = Vec::new();
+    // An activation that began before the job returned from COMMIT would miss the tablets that its backend gets now.
+    let activations = memory.tasks.iter().filter(|(key, task)| matches!(key, Key::Activate(_)) && task.running);
+    let mut actions = Vec::from_iter(activations.map(|(key, _)| Action::Stop(*key)));
     let mut running = memory.running_by_backend();
     let mut open = false;
     for (number, part) in (1..).zip(&placement.parts) {
@@ -170,13 +172,15 @@ fn download(job: &RestoreJob, done: &[u32], memory: &Memory, placement: &Placeme
     if open { actions } else { advance(job, facts, RestoreStep::Commit) }
 }
 
-/// Repeats the downloads of a backend that lost tablets before moving them into place. The tasks skip what is still
-/// present. The job returns to DOWNLOADING, so the tables accept loads again.
-fn download_again(job: &RestoreJob, memory: &Memory, placement: &Placement) -> Option<Vec<Action>> {
-    let open = |(number, part): &(u32, &Part)| !part.void && memory.again.contains(number);
-    let (open, done): (Vec<_>, Vec<_>) = (1..).zip(&placement.parts).partition(open);
-    let done = done.into_iter().map(|(number, _)| number).collect();
-    (!open.is_empty()).then(|| vec![Action::Propose(Command::DownloadAgain { job: job.id, done })])
+/// Whether a finished download must be repeated, because its backend lost tablets before moving them into place.
+fn is_lost(memory: &Memory, number: u32, part: &Part) -> bool {
+    !part.void && memory.again.contains(&number)
+}
+
+/// Leaves COMMIT, so that the tables accept loads again. Repeated downloads skip what is still present.
+fn back_to_downloading(job: &RestoreJob, memory: &Memory, placement: &Placement) -> Vec<Action> {
+    let done = (1..).zip(&placement.parts).filter(|(number, part)| !is_lost(memory, *number, part));
+    vec![Action::Propose(Command::DownloadAgain { job: job.id, done: done.map(|(number, _)| number).collect() })]
 }
 
 /// Cleans up an ended job: stops tasks and removes its files from the backends. Tablets that a cancelled job already

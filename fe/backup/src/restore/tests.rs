@@ -398,22 +398,78 @@ fn without_a_spare_backend_replicas_are_dropped_and_losing_the_last_fails_the_jo
         world.health.insert(backends[0], down(GIVE_UP_AFTER_MS));
         world.health.insert(backends[2], down(GIVE_UP_AFTER_MS));
         world.run();
-        assert_eq!(world.seen, STATES, "{stop}");
+        assert_eq!(world.seen.last(), Some(&"FINISHED"), "{stop}");
         assert!(homes(&world).iter().all(|replicas| replicas == &[backends[1]]), "{:?}", homes(&world));
 
         let mut world = World::restore(false);
         world.run_until(|world| world.name() == stop);
-        let health: Vec<BackendId> = backends[..2].to_vec();
-        world.health.extend(health.iter().map(|backend| (*backend, down(GIVE_UP_AFTER_MS))));
+        world.health.extend(backends.iter().map(|backend| (*backend, down(GIVE_UP_AFTER_MS))));
         world.run();
-        if stop == "COMMIT" {
-            let cause = world.cause().unwrap();
-            assert!(cause.starts_with("no replica of tablet") && cause.contains("refused"), "{cause}");
-            assert_eq!(names(&world), ["t"]);
-        } else {
-            assert_eq!(world.seen, STATES);
+        let cause = world.cause().unwrap();
+        assert!(cause.starts_with("no replica of tablet") && cause.contains("refused"), "{cause}");
+        assert_eq!(names(&world), ["t"]);
+    }
+}
+
+#[test]
+fn a_backend_that_is_lost_in_commit_is_replaced_and_its_successors_activate_again() {
+    let activations = |world: &World| world.begun.iter().filter(|task| matches!(task.key, Key::Activate(_))).count();
+    for (lost, is_new_leader) in [(1, false), (1, true), (2, false)] {
+        let mut world = World::restore(false);
+        let backends: Vec<BackendId> = world.health.keys().copied().collect();
+        world.run_until(|world| world.name() == "COMMIT");
+        world.health.extend(backends[..lost].iter().map(|backend| (*backend, down(1))));
+        world.run_until(|world| world.plan().iter().all(|action| matches!(action, Action::WakeAt(_))));
+        assert_eq!(activations(&world), 3 - lost);
+        world.health.extend(backends[..lost].iter().map(|backend| (*backend, Health::Gone)));
+        if is_new_leader {
+            world.memory = Memory::default();
+        }
+        world.run();
+        assert_eq!(world.seen[4..], ["COMMIT", "DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"]);
+        // The second of the two partitions has no files.
+        let tablets = tablets_of(&world, "u");
+        for (tablet, replicas) in tablets[..tablets.len() / 2].iter().copied().zip(homes(&world)) {
+            assert_eq!(BTreeSet::from_iter(&replicas), backends[lost..].iter().collect());
+            for backend in replicas {
+                let mut tasks = world.begun.iter().filter(|task| task.key == Key::Activate(backend));
+                assert!(tasks.any(|task| task.tablets.iter().any(|(id, _)| *id == tablet)), "{tablet} on {backend}");
+            }
         }
     }
+}
+
+#[test]
+fn only_a_last_replica_moves_to_a_backend_without_room() {
+    for (stop, lost) in [("DOWNLOADING", 1), ("COMMIT", 1), ("COMMIT", 2)] {
+        let mut world = World::restore(false);
+        let backends: Vec<BackendId> = world.health.keys().copied().collect();
+        world.run_until(|world| world.name() == stop);
+        world.state.restores.get_mut(&world.job).unwrap().bytes = 1_000;
+        world.memory.room = backends.iter().map(|backend| (*backend, 0)).collect();
+        let with_files = Placement::of(job(&world)).by_backend[&backends[0]].clone();
+        world.health.extend(backends[..lost].iter().map(|backend| (*backend, Health::Gone)));
+        world.run();
+        assert_eq!(world.seen.last(), Some(&"FINISHED"), "{stop}");
+        let homes = Vec::from_iter(tablets_of(&world, "u").into_iter().zip(homes(&world)));
+        let moved = homes.iter().filter(|(tablet, _)| with_files.iter().any(|(id, _)| id == tablet));
+        assert_eq!(Vec::from_iter(moved.map(|(_, replicas)| replicas.len())), vec![1; with_files.len()], "{stop}");
+    }
+}
+
+#[test]
+fn the_buckets_of_a_colocation_group_move_together() {
+    let mut world = World::restore(false);
+    let backends: Vec<BackendId> = world.health.keys().copied().collect();
+    let table = &mut world.state.restores.get_mut(&world.job).unwrap().targets[0].table;
+    table.properties.insert("colocate_with".to_owned(), "g".to_owned());
+    for partition in table.partitions.values_mut() {
+        partition.tablets.iter_mut().zip(&backends).for_each(|(tablet, backend)| tablet.replicas = vec![*backend]);
+    }
+    world.health.insert(backends[0], Health::Gone);
+    world.run();
+    let homes = homes(&world);
+    assert_eq!(homes[..homes.len() / 2], homes[homes.len() / 2..]);
 }
 
 #[test]

@@ -155,6 +155,7 @@ impl Driver {
             }
             let facts = self.facts();
             self.record_progress(&facts);
+            self.kind.refresh(&self.job, &facts, &mut self.memory);
             let Some((actions, seen)) = self.plan(&facts) else { return self.running.shutdown().await };
             let Some(wake_ms) = self.execute(actions, seen).await else { continue };
             self.pause_at_failpoint(failpoint::BEGUN).await;

@@ -131,6 +131,16 @@ impl<'a> Donors<'a> {
         Ok(placement)
     }
 
+    /// The backends with a donor of snapshot tablet `source`, each with the size of its largest `Donor::related` replica.
+    pub(super) fn held(&self, source: u64, reported: Reported<'_>) -> BTreeMap<BackendId, u64> {
+        let mut held = BTreeMap::new();
+        for (donor, backend, related) in self.replicas(source) {
+            let bytes = related.then(|| reported(donor, backend)).flatten().map_or(0, |stat| stat.bytes);
+            held.entry(backend).and_modify(|most| *most = bytes.max(*most)).or_insert(bytes);
+        }
+        held
+    }
+
     /// The bytes that each backend can probably hard-link from its `Donor::related` replicas instead of writing them.
     pub fn reusable(
         &self,
@@ -142,11 +152,10 @@ impl<'a> Donors<'a> {
         for target in targets {
             for ((_, tablet), (_, source)) in target.table.tablets().zip(&target.sources) {
                 let Some(size) = sizes.get(&source.0) else { continue };
+                let held = self.held(source.0, reported);
                 for backend in &tablet.replicas {
-                    let here = self.replicas(source.0).filter(|(_, on, related)| on == backend && *related);
-                    let held = here.filter_map(|(donor, ..)| reported(donor, *backend)).map(|stat| stat.bytes).max();
                     let sum = reusable.entry(*backend).or_default();
-                    *sum = sum.saturating_add(held.unwrap_or(0).min(size.bytes));
+                    *sum = sum.saturating_add(held.get(backend).map_or(0, |held| size.bytes.min(*held)));
                 }
             }
         }

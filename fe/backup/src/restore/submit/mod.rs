@@ -5,6 +5,7 @@ pub mod choose;
 pub(crate) mod compare;
 mod compat;
 pub mod donors;
+mod fit;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod later_commits;

@@ -7,7 +7,7 @@ use super::mirror::Difference;
 use super::properties::Options;
 use super::request::{RestoreRequest, Target};
 use super::select::{Selected, SelectedView};
-use super::{leftovers, plan, readers, sizes, warnings};
+use super::{fit, leftovers, plan, readers, sizes, warnings};
 use crate::context::Context;
 use crate::repository::details;
 use crate::submit::simulate;
@@ -17,15 +17,15 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView, TransferPlan};
 use coffer_fe_meta::catalog::migration::{self, Pass, RECOVERS_ROLE, Role};
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
-use coffer_fe_meta::command::{Command, Extension, MigrationChange, NewRestore};
+use coffer_fe_meta::command::{Command, Extension, MigrationChange, NewRestore, Placement};
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::placement::Places;
-use coffer_fe_schema::properties::REPLICATION_NUM;
-use coffer_proto::ids::DbId;
+use coffer_fe_schema::properties::{COLOCATE_WITH, REPLICATION_NUM};
+use coffer_proto::ids::{BackendId, DbId};
 use coffer_repo::archive::Point;
 use coffer_repo::{PartitionMeta, SnapshotInfo, ViewSummary};
 use coffer_stdx::time::now_ms;
@@ -116,7 +116,12 @@ impl Loaded<'_> {
         let donors =
             reusing.map(|plan| Donors::find(&catalog, database, &selected, plan, &reported)).unwrap_or_default();
         let cluster = &mut plan::Cluster { places, backends, donors: &donors };
-        let targets = plan::targets_beside(groups, selected.clone(), replaced, &options, cluster)?;
+        let mut targets = plan::targets_beside(groups.clone(), selected.clone(), replaced, &options, cluster)?;
+        if let Some(sizes) = &sizes {
+            let groups = colocation_groups(&selected, &targets, &plan::staying(replaced, &options), &groups);
+            let space = space(context, &catalog, places);
+            fit::spread(&mut targets, &groups, sizes, |source| donors.held(source, &reported), &space);
+        }
         let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery };
         let Planned { mut targets, mut views, mut after } =
             planned(&catalog, replaced, &wanted, targets, &options, &mut warnings)?;
@@ -128,15 +133,7 @@ impl Loaded<'_> {
             ..plan
         });
         let (all, shares) = match &sizes {
-            Some(sizes) => {
-                let mut shares = sizes::shares(&targets, sizes);
-                let all = sizes::sum(&shares);
-                for (backend, linked) in donors.reusable(&targets, sizes, &reported) {
-                    shares.entry(backend).and_modify(|share| share.bytes -= linked);
-                }
-                sizes::check_room(&context.backends, &shares)?;
-                (all, shares)
-            }
+            Some(sizes) => checked_shares(context, &targets, sizes, donors.reusable(&targets, sizes, &reported))?,
             None => (sizes::estimate(&targets, &info.totals), BTreeMap::new()),
         };
         let reusable = if sizes.is_some() { all.bytes - sizes::sum(&shares).bytes } else { 0 };
@@ -161,6 +158,51 @@ impl Loaded<'_> {
         };
         Ok(Prepared { new, open, new_database, catalog, sizes, reusable, pass })
     }
+}
+
+/// The size of all replicas, and what each backend must write beyond the bytes that it can link. Fails if one has no room.
+fn checked_shares(
+    context: &Context,
+    targets: &[RestoreTarget],
+    sizes: &sizes::Sizes,
+    linked: BTreeMap<BackendId, u64>,
+) -> Result<(sizes::Size, BTreeMap<BackendId, sizes::Size>)> {
+    let mut shares = sizes::shares(targets, sizes);
+    let all = sizes::sum(&shares);
+    for (backend, linked) in linked {
+        shares.entry(backend).and_modify(|share| share.bytes -= linked);
+    }
+    sizes::check_room(&context.backends, &shares).map(|()| (all, shares))
+}
+
+/// The colocation group of each selected table. The `placed` ones have partitions that a standby keeps.
+fn colocation_groups<'a>(
+    selected: &'a [Selected],
+    targets: &[RestoreTarget],
+    staying: &Database,
+    placed: &BTreeMap<String, Placement>,
+) -> Vec<Option<fit::Group<'a>>> {
+    let replaced = HashSet::<_>::from_iter(targets.iter().filter_map(|target| target.replaces));
+    let joined = HashSet::<_>::from_iter(targets.iter().filter_map(|target| target.table.group()));
+    let members = || staying.tables.values().filter(|table| !table.partitions.is_empty());
+    let existing = HashSet::<_>::from_iter(members().filter_map(Table::group));
+    let lasting = HashSet::<_>::from_iter(members().filter(|one| !replaced.contains(&one.id)).filter_map(Table::group));
+    let group = |name: &'a String| fit::Group {
+        name,
+        exists: existing.contains(name.as_str()),
+        is_pinned: placed.contains_key(name) || joined.contains(name.as_str()) && lasting.contains(name.as_str()),
+    };
+    selected.iter().map(|one| one.table.properties.get(COLOCATE_WITH).map(group)).collect()
+}
+
+fn space<'a>(context: &Context, catalog: &State, places: &'a Places) -> fit::Space<'a> {
+    let room = sizes::rooms(&context.backends, catalog.backends.keys().copied().filter(|backend| places.has(*backend)));
+    let mut promised = BTreeMap::<_, u64>::new();
+    for (backend, bytes) in catalog.restores.values().filter(|job| !job.state.is_over()).flat_map(|job| &job.shares) {
+        let sum = promised.entry(*backend).or_default();
+        *sum = sum.saturating_add(*bytes);
+    }
+    fit::Space { room, promised, places }
 }
 
 fn keep_selected(listing: &mut sizes::Listing, selected: &[Selected]) {

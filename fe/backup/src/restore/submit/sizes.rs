@@ -1,8 +1,7 @@
 //! Computes a restore's size and checks that the backends have room for it.
 //!
-//! Tablet sizes come from the snapshot's manifests, which are read at submit unless they are very large or unavailable.
-//! In that case only the snapshot's totals are known. Those suffice to estimate progress, but table sizes vary too much
-//! to reject a restore on them.
+//! Tablet sizes come from the snapshot's manifests, which are read at submit. If they are unavailable, only the snapshot's
+//! totals are known. Those suffice to estimate progress, but table sizes vary too much to reject a restore on them.
 
 use super::select::Selected;
 use coffer_fe_cluster::backends::Backends;
@@ -17,9 +16,8 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-/// Sizes are not read if the manifests exceed either total.
-const MAX_MANIFEST_BYTES: u64 = 64 << 20;
-const MAX_FILES: u64 = 600_000;
+/// Added to the timeout for each file of the snapshot, which allows for about 2 MB of manifests per second.
+const MICROSECONDS_PER_FILE: u64 = 50;
 const READS: usize = 4;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,9 +70,8 @@ pub async fn list(
     if tablets.is_empty() {
         return Ok(Some(Listing::new()));
     }
-    if info.manifests.iter().map(|part| part.bytes).sum::<u64>() > MAX_MANIFEST_BYTES || info.totals.files > MAX_FILES {
-        return Ok(None);
-    }
+    let timeout =
+        timeout.saturating_add(Duration::from_micros(info.totals.files.saturating_mul(MICROSECONDS_PER_FILE)));
     let late = || Error::timeout(format!("the manifests were not read within {} s", timeout.as_secs()));
     match coffer_stdx::retry::within(timeout, late, read_parts(open, info, &tablets)).await {
         Err(error) if !is_damage(&error) => {
@@ -89,6 +86,9 @@ async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u6
     let snapshot = SnapshotId::new(&info.label, &info.timestamp)?;
     let (mut listing, mut damage) = (Listing::new(), None);
     for some in info.manifests.chunks(READS) {
+        if listing.iter().map(Vec::len).sum::<usize>() >= tablets.len() {
+            break;
+        }
         for part in join_all(some.iter().map(|part| read_part(open, &snapshot, &part.name))).await {
             match part {
                 Err(error) if is_damage(&error) => damage = Some(error),
@@ -146,9 +146,8 @@ pub fn estimate(targets: &[RestoreTarget], totals: &Totals) -> Size {
 /// Fails if a backend's share exceeds its last reported free space. Backends that have not reported are skipped.
 pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Result<()> {
     for (backend, needed) in shares {
-        let status = backends.status(*backend).filter(|status| !status.disks.is_empty());
-        let Some(status) = status else { continue };
-        let room = room(&status.disks);
+        let Some(status) = backends.status(*backend) else { continue };
+        let Some(room) = room_of(&status.disks) else { continue };
         if needed.bytes > room {
             return Err(Error::no_space(format!(
                 "backend {} has room for {room} bytes, and the restore would put {} bytes there: free or add space \
@@ -160,10 +159,16 @@ pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Re
     Ok(())
 }
 
-/// The disk space available for new data. An older backend reports only `available_bytes`, not `room_bytes`.
-fn room(disks: &[Disk]) -> u64 {
+/// The free space of those of these backends that have reported it.
+pub(crate) fn rooms(backends: &Backends, ids: impl Iterator<Item = BackendId>) -> BTreeMap<BackendId, u64> {
+    ids.filter_map(|id| Some((id, room_of(&backends.status(id)?.disks)?))).collect()
+}
+
+/// The disk space available for new data, or `None` before the first report. An older backend reports only
+/// `available_bytes`, not `room_bytes`.
+fn room_of(disks: &[Disk]) -> Option<u64> {
     let usable = disks.iter().filter(|disk| disk.usable);
-    usable.map(|disk| disk.room_bytes.unwrap_or(disk.available_bytes)).sum()
+    (!disks.is_empty()).then(|| usable.map(|disk| disk.room_bytes.unwrap_or(disk.available_bytes)).sum())
 }
 
 /// The number of replicas with files across all targets.
@@ -246,9 +251,9 @@ mod tests {
         let mut first = wanted.clone();
         first[0].table.partitions[0].tablets.truncate(1);
         assert_eq!(read(&open, &info, &first, Duration::from_secs(60)).await.unwrap().unwrap().len(), 1);
-        // Oversized manifests give unknown sizes, and a restore without rows needs no manifests.
-        info.manifests.iter_mut().for_each(|part| part.bytes = MAX_MANIFEST_BYTES);
-        assert_eq!(read(&open, &info, &wanted, Duration::from_secs(60)).await, Ok(None));
+        // The sizes are known for any number of files, and a restore without rows needs no manifests.
+        (info.manifests[0].bytes, info.totals.files) = (1 << 40, u64::MAX);
+        assert_eq!(read(&open, &info, &first, Duration::from_secs(60)).await.unwrap().unwrap().len(), 1);
         let empty = [Selected { without_rows: true, ..wanted[0].clone() }];
         assert_eq!(read(&open, &info, &empty, Duration::from_secs(60)).await, Ok(Some(Sizes::new())));
     }
@@ -290,6 +295,6 @@ mod tests {
     fn reserved_disk_space_does_not_count_as_free() {
         let disk =
             |available_bytes, room_bytes, usable| Disk { available_bytes, room_bytes, usable, ..Disk::default() };
-        assert_eq!(room(&[disk(100, Some(60), true), disk(50, None, true), disk(70, Some(70), false)]), 110);
+        assert_eq!(room_of(&[disk(100, Some(60), true), disk(50, None, true), disk(70, Some(70), false)]), Some(110));
     }
 }
