@@ -125,12 +125,16 @@ impl Model {
         let Some((label, name)) = path.strip_prefix("__ss_").and_then(|rest| rest.split_once('/')) else { return };
         let timestamp = name.strip_prefix("__info_").and_then(|rest| rest.split('.').next());
         let is_copy = self.original(label).is_some();
+        let is_only_here = self.snapshots.iter().all(|one| one.label != label || one.repository == repository);
         match (self.latest(repository, label), timestamp) {
             (Some(snapshot), None) => snapshot.marked |= name.starts_with("__drop_"),
             (Some(snapshot), Some(_)) if !exists => snapshot.removed_ms = Some(at_ms),
             // On full storage, a deleter removes the info first, and puts it back if it then finds a hold.
             (Some(snapshot), Some(_)) if snapshot.exists() || snapshot.was_held_at(at_ms) => snapshot.removed_ms = None,
             (earlier, Some(timestamp)) => {
+                // A commit that has withdrawn its info writes it again.
+                let is_retry = is_only_here && earlier.as_ref().is_some_and(|earlier| !earlier.finished);
+                let is_copy = is_copy && !is_retry;
                 let new = Snapshot {
                     repository,
                     label: label.to_owned(),
@@ -141,7 +145,9 @@ impl Model {
                     has_hold_object: earlier.is_some_and(|earlier| earlier.has_hold_object),
                     ..Snapshot::default()
                 };
-                self.originals.entry(label.to_owned()).or_insert(self.snapshots.len());
+                if !is_copy {
+                    self.originals.insert(label.to_owned(), self.snapshots.len());
+                }
                 self.snapshots.push(new);
             }
             (None, None) => {}

@@ -125,7 +125,7 @@ impl Operator<'_> {
 
     fn check_backup(&self, job: &Row) -> Result<()> {
         let mut model = self.model();
-        match model.snapshots.iter_mut().find(|snapshot| snapshot.label == job["SnapshotName"]) {
+        match model.snapshots.iter_mut().rfind(|snapshot| snapshot.label == job["SnapshotName"] && !snapshot.is_copy) {
             Some(original) => (original.finished, original.seen_ms) = (true, Some(now())),
             None => bail!("false OK: no repository got the snapshot of {job:?}"),
         }

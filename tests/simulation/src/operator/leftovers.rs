@@ -162,12 +162,14 @@ impl Operator<'_> {
     pub(crate) async fn check_emptied_repositories(&self) -> Result<()> {
         self.drop_half_removed_snapshots().await?;
         for repository in REPOSITORIES {
-            // The remains of an unfinished snapshot keep its segment, which the next PRUNE deletes.
+            // The remains of an unfinished snapshot keep its segment, which the next PRUNE deletes. So does the expired
+            // lease of a restore, whose job may only be paused.
             let objects = bucket::named(repository).list("");
             let is_unfinished = |path: &str| {
                 let folder = path.rsplit_once('/').map_or(path, |(folder, _)| folder);
                 let marker = format!("{folder}/__drop_");
-                folder.contains("/__ss_") && !objects.iter().any(|other| other.path.starts_with(&marker))
+                path.contains("/leases/restore-")
+                    || folder.contains("/__ss_") && !objects.iter().any(|other| other.path.starts_with(&marker))
             };
             for _ in 0..=u8::from(objects.iter().any(|object| is_unfinished(&object.path))) {
                 self.insist(&format!("PRUNE REPOSITORY {repository}")).await?;
