@@ -1,6 +1,6 @@
 //! Compiles the .proto files in pure Rust; `bytes` fields become `bytes::Bytes`, so that payloads are not copied.
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "types",
     "agent",
     "frontend",
@@ -14,14 +14,17 @@ const FILES: [&str; 13] = [
     "copy",
     "upkeep",
     "links",
+    "resume",
 ];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 31] = [
+const OPEN: [&str; 40] = [
+    "AllowDownloads",
     "ArchiveContinued",
     "BadLink",
     "CheckLinks",
     "ContinuedArchived",
     "CountRows",
+    "CurrentFiles",
     "DeletedRows",
     "DeletedRowsFound",
     "FetchRaftMessage",
@@ -32,21 +35,28 @@ const OPEN: [&str; 31] = [
     "LinkReport",
     "ListOrigins",
     "ListSetAside",
+    "ListUploads",
     "ManyPaths",
+    "OfferUploads",
+    "PackShare",
     "ReadSetAside",
     "ReadersFound",
     "RebuildTablet",
     "RebuildTablets",
+    "ResumeDone",
+    "RestoredTablets",
     "RowsCounted",
     "SetAsideBatch",
     "SetAsideContents",
     "SetAsideCopy",
     "SetAsideListing",
     "SetAsideReplaced",
+    "SuspendJob",
     "TabletOrigin",
     "TabletOrigins",
     "UpkeepDone",
     "UpkeepTablets",
+    "UploadedTablets",
     "WatchLinks",
 ];
 

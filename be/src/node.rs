@@ -34,6 +34,7 @@ use coffer_proto::v1::options_server::OptionsServer;
 use coffer_proto::v1::origins_server::OriginsServer;
 use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
+use coffer_proto::v1::resume_server::ResumeServer;
 use coffer_proto::v1::row_counts_server::RowCountsServer;
 use coffer_proto::v1::set_aside_rows_server::SetAsideRowsServer;
 use coffer_proto::v1::tablets_server::TabletsServer;
@@ -204,6 +205,7 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
     channel::server()
         .layer(secret::guard())
         .add_service(RecoveryServer::new(agent.recovery()).max_decoding_message_size(limit))
+        .add_service(ResumeServer::new(agent.resume()).max_decoding_message_size(channel::MAX_FILE_LIST_BYTES))
         .add_service(AgentServer::new(agent).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(TabletsServer::new(tablets).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(ReplicasServer::new(replicas).max_encoding_message_size(limit))

@@ -84,6 +84,8 @@ pub use write::body::{PackBody, PackFile};
 pub use write::commit::{Draft, Published};
 pub use write::global::NewGlobalSnapshot;
 pub use write::sharing::Sharing;
+pub use write::spool::{RecordSpool, Spooled};
+pub use write::uploads::Uploads;
 
 /// The base format version, used for everything that needs no newer one such as [`SNAPSHOT_VERSION`]. Readers reject a
 /// version that is newer than they support, and name it.

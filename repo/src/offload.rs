@@ -8,7 +8,8 @@ use futures::future::{BoxFuture, ready};
 /// Work on fewer bytes takes less time than handing it to another thread.
 const MIN_BYTES: usize = 64 << 10;
 
-/// Starts `work`, which processes about `bytes` bytes. It runs even if the result is never awaited, so it must be pure.
+/// Starts `work`, which processes about `bytes` bytes. It runs even if the result is never awaited, so it must change
+/// nothing that outlives its result.
 pub(crate) fn offload<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T> + Send + 'static,

@@ -40,6 +40,8 @@ pub struct Lanes {
     downloads: Arc<Semaphore>,
     /// Verifications and drills, so that a restore never waits for work of a low priority.
     background_downloads: Arc<Semaphore>,
+    /// Downloads without a repository. They copy from other backends while the long downloads are running.
+    peer_copies: Arc<Semaphore>,
     clones: Arc<Semaphore>,
 }
 
@@ -52,6 +54,7 @@ impl Lanes {
             uploads: lane(config.upload_workers),
             downloads: lane(config.download_workers),
             background_downloads: lane(config.download_workers),
+            peer_copies: lane(config.download_workers),
             clones: lane(config.clone_workers),
         }
     }
@@ -59,6 +62,7 @@ impl Lanes {
     pub(super) fn of_work(&self, work: &Work) -> Arc<Semaphore> {
         match lane(work) {
             Lane::Downloads if yields_to_users(work) => self.background_downloads.clone(),
+            _ if matches!(work, Work::Download(work) if work.storage.is_none()) => self.peer_copies.clone(),
             lane => self.of(lane),
         }
     }

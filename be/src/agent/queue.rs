@@ -197,11 +197,22 @@ impl TaskQueue {
     }
 
     pub(super) async fn cancel_all(&self) {
-        let cancel = |running: &Running| {
-            running.cancel.cancel();
-            running.ended.clone()
+        self.cancel_and_wait(|_| true).await;
+    }
+
+    /// Stops the tasks of a backup or restore, and waits for their end.
+    pub(super) async fn cancel_job(&self, job: u64) {
+        self.cancel_and_wait(|id| job_of(id) == Some(job) && dispatch::JOB_KINDS.contains(&kind(id))).await;
+    }
+
+    async fn cancel_and_wait(&self, is_affected: impl Fn(&str) -> bool) {
+        let cancel = |(id, running): (&String, &Running)| {
+            is_affected(id).then(|| {
+                running.cancel.cancel();
+                running.ended.clone()
+            })
         };
-        let ends: Vec<CancellationToken> = sync::lock(&self.state).running.values().map(cancel).collect();
+        let ends: Vec<CancellationToken> = sync::lock(&self.state).running.iter().filter_map(cancel).collect();
         for ended in ends {
             ended.cancelled().await;
         }

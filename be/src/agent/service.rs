@@ -4,6 +4,7 @@
 use crate::agent::queue::{Deps, TaskQueue};
 use crate::agent::recovery::RecoveryService;
 use crate::agent::report::{self, Process};
+use crate::agent::resume::ResumeService;
 use crate::agent::session::Session;
 use crate::cluster::Cluster;
 use crate::limits::CONTROL_QUEUE;
@@ -58,6 +59,10 @@ impl AgentService {
     pub(crate) fn recovery(&self) -> RecoveryService {
         let Shared { store, cluster, queue, .. } = &*self.shared;
         RecoveryService { store: store.clone(), cluster: cluster.clone(), queue: queue.clone() }
+    }
+
+    pub(crate) fn resume(&self) -> ResumeService {
+        ResumeService { store: self.shared.store.clone(), queue: self.shared.queue.clone(), suspending: Arc::default() }
     }
 
     async fn open(

@@ -41,6 +41,7 @@ fn remove(store: &TabletStore, job: u64) -> Result<()> {
     let mut outcome = Ok(());
     for disk in store.usable_disks() {
         let layout = disk.layout();
+        disk.forget_kept_tablets(job);
         for path in [layout.snapshot_job(job), layout.restore_job(job)] {
             outcome = outcome.and(fsx::remove(&path));
         }

@@ -9,6 +9,7 @@
 use crate::config::DataDir;
 use crate::limits::DISK_RESERVE_BYTES;
 use crate::sync;
+use crate::tablet::kept::KeptTablets;
 use crate::tablet::layout::{DirLayout, parse_id};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
@@ -32,6 +33,7 @@ pub struct Disk {
     data_bytes: AtomicU64,
     trash_bytes: AtomicU64,
     promised_bytes: AtomicU64,
+    pub(super) kept: KeptTablets,
     /// Serializes probes of the directory, which all use the same file.
     probe_lock: Mutex<()>,
 }
@@ -88,6 +90,7 @@ impl Disk {
             data_bytes: AtomicU64::new(0),
             trash_bytes: AtomicU64::new(0),
             promised_bytes: AtomicU64::new(0),
+            kept: KeptTablets::default(),
             probe_lock: Mutex::default(),
         })
     }
@@ -115,20 +118,38 @@ impl Disk {
 
     /// Total and available bytes, limited by the configured capacity; (0, 0) if the directory has a fault.
     pub fn space(&self) -> (u64, u64) {
+        self.space_after_freeing(0)
+    }
+
+    /// [`Disk::space`] as it would be without `freed` bytes of the kept downloads.
+    fn space_after_freeing(&self, freed: u64) -> (u64, u64) {
         if !self.usable() {
             return (0, 0);
         }
         let (total, available) = fsx::space(self.root()).unwrap_or_default();
+        let available = available.saturating_add(freed);
         let Some(capacity) = self.capacity else { return (total, available) };
-        let used = self.data_bytes() + self.trash_bytes();
+        let used = self.data_bytes() + self.trash_bytes() + self.kept.bytes().saturating_sub(freed);
         (total.min(capacity), available.min(capacity.saturating_sub(used)))
     }
 
     /// Bytes available for new rows. A reserve is kept for work that frees space: compaction, version changes and
-    /// drops.
+    /// drops. The downloads of interrupted restores count as free.
     pub fn room(&self) -> u64 {
+        let (total, available) = self.space_after_freeing(self.kept.bytes());
+        available.saturating_sub(reserve(total))
+    }
+
+    pub(super) fn room_beside_kept(&self) -> u64 {
         let (total, available) = self.space();
         available.saturating_sub(reserve(total))
+    }
+
+    /// Frees the space that running loads and compactions may need before the next check.
+    pub(super) fn make_headroom(&self) {
+        if self.kept.bytes() > 0 {
+            self.make_room(reserve(self.space().0).max(1));
+        }
     }
 
     /// Like [`Disk::room`], but also counts `history_bytes` against a configured capacity.
@@ -138,6 +159,7 @@ impl Disk {
     }
 
     pub(crate) fn check_room(&self) -> Result<()> {
+        self.make_headroom();
         if !self.usable() || self.room() > 0 {
             return Ok(());
         }

@@ -63,7 +63,7 @@ impl TabletStore {
     pub fn look_after_disks(&self) {
         for disk in self.disks() {
             match (disk.probe(), disk.usable()) {
-                (Ok(()), true) => {}
+                (Ok(()), true) => disk.make_headroom(),
                 (Ok(()), false) => {
                     if let Err(error) = self.reattach_disk(disk) {
                         disk.set_fault(Some(format!("data directory {}: {error}", disk.root().display())));

@@ -14,6 +14,7 @@
 //!   staging/<transaction>/<tablet>/<name>.parquet
 //!   snapshot/<job>/<first>-<last>-<run>/  hard links of a backup; see `snapshot::bundle`
 //!   restore/<job>/<tablet>/           tablets of a restore in progress
+//!   restore/<job>/<source key>.kept/  what an interrupted restore has downloaded; see `transfer::downloaded`
 //!   clone/<tablet>/                   a complete copy of another backend's replica, not yet moved to data/
 //!   set_aside/<epoch>/<tablet>/       tablets with data that recovered metadata lacks; only the operator deletes them
 //!   trash/<milliseconds>-<tablet>/    dropped tablets, kept for a while; the time is that of `trash_clock`
@@ -28,6 +29,7 @@ pub const META: &str = "meta";
 pub const REPLACED: &str = "replaced";
 /// Name of the marker file that records which of a tablet's files failed its checksum.
 pub const BAD: &str = "bad";
+pub(crate) const KEPT_SUFFIX: &str = ".kept";
 pub const ROWS_SUFFIX: &str = coffer_rowset::write::ROWS_SUFFIX;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,6 +139,10 @@ impl DirLayout {
 
     pub fn restore_tablet(&self, job: u64, tablet: u64) -> PathBuf {
         self.restore_job(job).join(tablet.to_string())
+    }
+
+    pub(crate) fn kept_tablet(&self, job: u64, source_key: u64) -> PathBuf {
+        self.restore_job(job).join(format!("{source_key}{KEPT_SUFFIX}"))
     }
 
     /// The directory of replicas that were copied from other backends and are not active yet.

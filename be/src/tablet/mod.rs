@@ -6,6 +6,7 @@ mod disk;
 mod disks;
 mod extra;
 mod history;
+mod kept;
 pub mod layout;
 pub mod meta;
 pub(crate) mod past;

@@ -48,6 +48,7 @@ impl Replacement {
     /// Like [`Replacement::begin`], on the given disk.
     pub(crate) fn on(store: &Arc<TabletStore>, disk: Arc<Disk>, meta: TabletMeta, run: &str) -> Result<Replacement> {
         let id = meta.tablet_id;
+        disk.make_room(meta.bytes());
         let dir = disk.layout().clones().join(format!("{id}-{run}.{}", fsx::TMP_SUFFIX));
         fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
         let old = files_by_length(&disk.layout().tablet(id));

@@ -76,7 +76,7 @@ impl Destination {
 
 pub(super) struct BlobWriter {
     files: Vec<Destination>,
-    hasher: blake3::Hasher,
+    hasher: Option<blake3::Hasher>,
     /// The file offset of the next write.
     offset: u64,
     /// The block being filled. Small blobs have none.
@@ -88,8 +88,13 @@ impl BlobWriter {
     pub(super) fn new(files: Vec<Destination>, range: Range<u64>) -> BlobWriter {
         let mut hasher = blake3::Hasher::new();
         hasher.set_input_offset(range.start);
+        BlobWriter { hasher: Some(hasher), ..BlobWriter::unhashed(files, range) }
+    }
+
+    /// Creates a writer for any range that starts at a page boundary.
+    pub(super) fn unhashed(files: Vec<Destination>, range: Range<u64>) -> BlobWriter {
         let block = (range.end - range.start >= MIN_DIRECT_BYTES as u64).then(|| BLOCKS.take());
-        BlobWriter { files, hasher, offset: range.start, block }
+        BlobWriter { files, hasher: None, offset: range.start, block }
     }
 
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<()> {
@@ -104,11 +109,19 @@ impl BlobWriter {
         if let Some(block) = self.block.take() {
             self.write(block.as_ref())?;
         }
-        Ok(self.hasher)
+        Ok(self.hasher.unwrap_or_default())
+    }
+
+    /// Writes the whole pages of a range that ends early, so that the next attempt need not fetch them.
+    pub(super) fn abandon(mut self) -> Result<()> {
+        let Some(block) = self.block.take() else { return Ok(()) };
+        self.write(&block.as_ref()[..block.as_ref().len() / ALIGNMENT * ALIGNMENT])
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.hasher.update(bytes);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.update(bytes);
+        }
         for file in &self.files {
             file.write(bytes, self.offset).context(|| format!("write {}", file.path.display()))?;
         }

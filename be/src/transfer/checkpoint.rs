@@ -10,7 +10,7 @@ use crate::transfer::blocking;
 use coffer_repo::{Checksum, PackFile, PackId};
 use coffer_stdx::fsx;
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
 pub(super) struct UploadCheckpoint {
@@ -23,9 +23,8 @@ impl UploadCheckpoint {
     /// Read the checkpoint of earlier attempts, skipping damaged lines.
     pub(super) async fn read(path: PathBuf) -> UploadCheckpoint {
         let from = path.clone();
-        let read = blocking("notes of packs", move || Ok(std::fs::read_to_string(from).unwrap_or_default()));
-        let text = read.await.unwrap_or_default();
-        UploadCheckpoint { path, packs: text.lines().filter_map(parse).collect() }
+        let packs = blocking("notes of packs", move || Ok(stored_packs(&from))).await.unwrap_or_default();
+        UploadCheckpoint { path, packs }
     }
 
     pub(super) fn find(&self, content: &Checksum) -> Option<PackId> {
@@ -39,6 +38,11 @@ impl UploadCheckpoint {
             tracing::warn!(%pack, %error, "a stored pack is not noted: should this upload fail, it is sent again");
         }
     }
+}
+
+/// The packs in a checkpoint file, by content digest. Blocking.
+pub(super) fn stored_packs(path: &Path) -> HashMap<Checksum, PackId> {
+    std::fs::read_to_string(path).unwrap_or_default().lines().filter_map(parse).collect()
 }
 
 pub(super) fn pack_digest(files: &[PackFile]) -> Checksum {

@@ -2,17 +2,17 @@
 //! backend that has already restored the tablet), or the repository. Every file is checked against its hash, and a
 //! tablet whose peer fails is rebuilt from the repository.
 //!
-//! Batch by batch, tablets are built in `restore/<job>/<tablet>-<run>.tmp`, synced together and renamed to
-//! `restore/<job>/<tablet>`. A tablet under its final name is complete, so a retried task resumes where the last run
-//! stopped and removes partial tablets.
+//! Batch by batch, tablets are built in temporary directories, synced together and renamed to `restore/<job>/<tablet>`. A
+//! tablet under its final name is complete. A retried task, or a later job, continues the others (`downloaded`, `partial`).
 //!
 //! Tablets at version 1 were never loaded and are in no manifest; they are created empty.
 
 use crate::snapshot::{commit, find_in};
 use crate::tablet::layout::meta_file;
 use crate::tablet::meta::FIRST_VERSION;
-use crate::tablet::{TabletMeta, TabletStore};
+use crate::tablet::{DataFile, Disk, TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
+use crate::transfer::downloaded::Downloaded;
 use crate::transfer::limits::{
     DRILL_FETCH_SLOTS, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, LOCAL_GROUPS, PEER_STREAMS,
     PENDING_FETCHES, TINY_DRILL_FETCH_SLOTS, TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES, download_batch_bytes,
@@ -23,17 +23,16 @@ use crate::transfer::plan::{Fetch, Want, fetch_bytes, low_waste_fetches};
 use crate::transfer::receive::{Targets, receive};
 use crate::transfer::restored_meta::TargetMeta;
 use crate::transfer::stage::{FreeSpace, Staged, Staging};
-use crate::transfer::{RunId, blocking, flush, open, or_cancelled, parse_tmp};
+use crate::transfer::{RunId, blocking, flush, open, or_cancelled};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_repo::{Checksum, FileRecord, PackId, Repository, SnapshotId, TabletRecord};
-use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::fs;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -42,10 +41,12 @@ pub async fn run(ctx: &TaskContext, work: v1::DownloadTablets) -> Result<Output>
 }
 
 async fn download(ctx: &TaskContext, mut work: v1::DownloadTablets) -> Result<v1::Downloaded> {
-    let (open, mut done) = unfinished(ctx, work.job_id, std::mem::take(&mut work.tablets)).await?;
+    let (open, begun, mut done) = unfinished(ctx, work.job_id, std::mem::take(&mut work.tablets)).await?;
     let v1::DownloadTablets { job_id: job, same_lineage, standby, .. } = work;
-    let staging =
-        Staging { ctx: ctx.clone(), job, run: RunId::new(), same_lineage, standby, converting: Arc::default() };
+    ctx.progress.add_total(done.bytes, done.files);
+    ctx.progress.add(done.bytes, done.files);
+    let (converting, downloaded) = (Arc::default(), Arc::new(begun));
+    let staging = Staging { ctx: ctx.clone(), job, run: RunId::new(), same_lineage, standby, converting, downloaded };
     let downloader = Downloader { ctx, work, staging, repository: OnceCell::new() };
     let (copied, mut left): (Vec<_>, Vec<_>) = open.into_iter().partition(|tablet| !tablet.peer.is_empty());
     left.extend(downloader.copy(copied, &mut done).await?);
@@ -53,39 +54,28 @@ async fn download(ctx: &TaskContext, mut work: v1::DownloadTablets) -> Result<v1
     Ok(done)
 }
 
-/// The tablets that no earlier run finished, and the totals of the finished ones.
+/// The tablets that no earlier run finished, what has been downloaded of them, and the totals of the finished ones.
 async fn unfinished(
     ctx: &TaskContext,
     job: u64,
     tablets: Vec<v1::RestoreTablet>,
-) -> Result<(Vec<v1::RestoreTablet>, v1::Downloaded)> {
+) -> Result<(Vec<v1::RestoreTablet>, Downloaded, v1::Downloaded)> {
     let store = Arc::clone(&ctx.store);
     blocking("restored tablets", move || {
-        remove_partial_tablets(&store, job, &tablets.iter().map(|tablet| tablet.tablet_id).collect())?;
-        let (mut open, mut done) = (Vec::new(), v1::Downloaded::default());
+        let (mut open, mut finished, mut done) = (Vec::new(), HashSet::new(), v1::Downloaded::default());
         for tablet in tablets {
             match completed_meta(&store, job, &tablet)? {
-                Some(meta) => count(&mut done, &meta),
+                Some(meta) => {
+                    finished.insert(tablet.tablet_id);
+                    count(&mut done, &meta);
+                }
                 None => open.push(tablet),
             }
         }
-        Ok((open, done))
+        let begun = Downloaded::find(&store, job, &open.iter().map(|tablet| tablet.tablet_id).collect(), &finished)?;
+        Ok((open, begun, done))
     })
     .await
-}
-
-fn remove_partial_tablets(store: &TabletStore, job: u64, tablets: &HashSet<u64>) -> Result<()> {
-    for disk in store.usable_disks() {
-        let folder = disk.layout().restore_job(job);
-        fsx::create_dir(&folder)?;
-        for entry in fs::read_dir(&folder).context(|| format!("list {}", folder.display()))? {
-            let path = entry.context(|| format!("list {}", folder.display()))?.path();
-            if parse_tmp(&path).is_some_and(|tablet| tablets.contains(&tablet)) {
-                fsx::remove(&path)?;
-            }
-        }
-    }
-    Ok(())
 }
 
 fn count(done: &mut v1::Downloaded, meta: &TabletMeta) {
@@ -177,6 +167,8 @@ fn batches(found: Vec<LocatedTablet>, batch_bytes: u64) -> Vec<Vec<LocatedTablet
 struct Reads {
     targets: Targets,
     blobs: Vec<(PackId, Want)>,
+    /// The ranges that partial files lack.
+    gaps: Vec<(Fetch, Option<Piece>)>,
     /// The file requests to each peer backend, by peer name. Each request is one stream.
     streams: BTreeMap<String, (Arc<Peer>, Vec<Request>)>,
 }
@@ -185,15 +177,25 @@ impl Reads {
     fn add(&mut self, StagingTablet { target, staged, source }: &StagingTablet) -> Result<()> {
         let (dir, first) = (self.targets.dirs.len() as u32, self.targets.files.len());
         self.targets.dirs.push(staged.tmp.clone());
-        self.targets.files.extend(staged.missing.iter().map(|file| (dir, file.name.as_str().into())));
+        let files = staged.missing.iter().chain(staged.partial.iter().map(|(file, _)| file));
+        self.targets.files.extend(files.map(|file| (dir, file.name.as_str().into())));
         let missing = (first..).zip(&staged.missing);
         match source {
             Source::Repository(record) => {
                 let by_name: HashMap<&str, &FileRecord> = record.files().map(|file| (&*file.name, file)).collect();
-                for (file, missing) in missing {
+                let blob_of = |file: usize, missing: &DataFile| -> Result<(PackId, Want)> {
                     let blob = by_name.get(&*missing.name).ok_or_else(|| Error::bug("a missing file has no blob"))?;
-                    let want = Want { offset: blob.offset, length: blob.length, checksum: blob.checksum()?, file };
-                    self.blobs.push((blob.pack_id()?, want));
+                    Ok((
+                        blob.pack_id()?,
+                        Want { offset: blob.offset, length: blob.length, checksum: blob.checksum()?, file },
+                    ))
+                };
+                for (file, missing) in missing {
+                    self.blobs.push(blob_of(file, missing)?);
+                }
+                for (file, (partial, gaps)) in (first + staged.missing.len()..).zip(&staged.partial) {
+                    let (pack, want) = blob_of(file, partial)?;
+                    self.gaps.extend(gaps.iter().map(|gap| piece::gap(pack, want, gap.clone())));
                 }
             }
             Source::Peer(peer) => {
@@ -328,7 +330,8 @@ impl Downloader<'_> {
             let targets = Arc::new(reads.targets);
             let disks: BTreeSet<_> = begun.iter().map(|tablet| tablet.staged.disk.root().to_owned()).collect();
             let bytes = begun.iter().map(|tablet| tablet.staged.missing_bytes).sum();
-            flush::during(self.read_blobs(&reads.blobs, &targets), &self.ctx.progress, bytes, &disks).await?;
+            flush::during(self.read_blobs(&reads.blobs, reads.gaps, &targets), &self.ctx.progress, bytes, &disks)
+                .await?;
             let failed = self.read_streams(reads.streams.into_values().collect(), &targets).await;
             let (failed, complete): (Vec<StagingTablet>, Vec<StagingTablet>) =
                 begun.into_iter().partition(|tablet| failed.contains(&tablet.target.tablet_id));
@@ -346,18 +349,34 @@ impl Downloader<'_> {
         let room = Arc::new(Mutex::new(blocking("disk space", move || Ok(FreeSpace::new(&store))).await?));
         let staging = self.staging.clone();
         let begin = move |LocatedTablet { target, wanted, source }| {
-            let staged = staging.begin(&target, wanted, &room)?;
+            let staged = staging.begin(&target, wanted, matches!(source, Source::Repository(_)), &room)?;
+            let open_files = (staged.missing.len() + staged.partial.len()) as u64;
             let (bytes, files) = (staged.meta.bytes(), staged.meta.files().count() as u64);
             staging.ctx.progress.add_total(bytes, files);
-            staging.ctx.progress.add(bytes - staged.missing_bytes, files - staged.missing.len() as u64);
+            staging.ctx.progress.add(bytes - staged.missing_bytes, files - open_files);
             Ok(StagingTablet { target, staged, source })
         };
-        map_blocking("restored directory", batch, begin).await
+        let begun: Vec<StagingTablet> = map_blocking("restored directory", batch, begin).await?;
+        let mut needed: BTreeMap<PathBuf, (Arc<Disk>, u64)> = BTreeMap::new();
+        for Staged { disk, missing, .. } in begun.iter().map(|tablet| &tablet.staged) {
+            let (_, bytes) = needed.entry(disk.root().to_owned()).or_insert_with(|| (Arc::clone(disk), 0));
+            *bytes += missing.iter().map(|file| file.bytes).sum::<u64>();
+        }
+        blocking("disk space", move || {
+            needed.values().for_each(|(disk, bytes)| disk.make_room(*bytes));
+            Ok(begun)
+        })
+        .await
     }
 
-    async fn read_blobs(&self, blobs: &[(PackId, Want)], targets: &Arc<Targets>) -> Result<()> {
+    async fn read_blobs(
+        &self,
+        blobs: &[(PackId, Want)],
+        gaps: Vec<(Fetch, Option<Piece>)>,
+        targets: &Arc<Targets>,
+    ) -> Result<()> {
         let piece_bytes = fetch_bytes(blobs);
-        let reads = low_waste_fetches(blobs).into_iter().flat_map(|fetch| piece::split(fetch, piece_bytes));
+        let reads = low_waste_fetches(blobs).into_iter().flat_map(|fetch| piece::split(fetch, piece_bytes)).chain(gaps);
         let (tiny, mut others): (Vec<_>, Vec<_>) = reads.partition(|(fetch, _)| fetch.bytes() <= TINY_FETCH_BYTES);
         // Start the longest reads first, so that all connections finish together.
         others.sort_by_key(|(fetch, _)| Reverse(fetch.bytes()));
@@ -422,13 +441,14 @@ impl Downloader<'_> {
         stream::iter(streams).map(read).buffer_unordered(PEER_STREAMS).concat().await.into_iter().collect()
     }
 
-    /// Rename the `complete` tablets to their final names, and remove the `failed` ones.
+    /// Rename the `complete` tablets to their final names, and leave the `failed` ones to the next source.
     async fn finish(&self, complete: Vec<StagingTablet>, failed: Vec<StagingTablet>) -> Result<Vec<TabletMeta>> {
-        let remove = move || failed.iter().try_for_each(|tablet| fsx::remove(&tablet.staged.tmp));
-        blocking("failed tablets", remove).await?;
+        for StagingTablet { target, staged, .. } in failed {
+            self.staging.downloaded.put_back(target.tablet_id, staged.disk, staged.tmp);
+        }
         let staging = self.staging.clone();
         let finish = move |StagingTablet { mut staged, source, .. }| {
-            let (fetched, reused) = (staged.missing_bytes, staged.meta.bytes() - staged.missing_bytes);
+            let (fetched, reused) = (staged.meta.bytes() - staged.reused_bytes, staged.reused_bytes);
             let provenance = staged.meta.provenance.get_or_insert_default();
             provenance.reused = reused;
             (provenance.downloaded, provenance.peer_copied) = match source {

@@ -12,12 +12,16 @@ pub(crate) mod cache;
 mod checkpoint;
 pub(crate) mod copy;
 pub mod download;
+pub(crate) mod downloaded;
 pub mod estimate;
 mod flush;
 mod limits;
 mod local;
+mod notes;
+pub(crate) mod offer;
 pub(crate) mod origins;
 mod pack_sizes;
+mod partial;
 mod peer;
 mod piece;
 pub mod plan;
@@ -32,6 +36,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub mod upload;
+pub(crate) mod uploaded;
 mod verified;
 pub mod verify;
 
@@ -40,11 +45,9 @@ use crate::snapshot::RunId;
 use crate::task::context::TaskContext;
 use coffer_proto::v1;
 use coffer_repo::{Credential, Repository};
-use coffer_stdx::fsx::TMP_SUFFIX;
 use coffer_stdx::{Error, Result};
 use coffer_store::requests::Activity;
 use coffer_store::{LocalAccess, Store};
-use std::path::Path;
 use std::sync::Arc;
 
 async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
@@ -74,12 +77,6 @@ async fn connect_to(config: &Config, storage: &v1::StorageSpec, name: &str) -> R
 /// Run file work on a blocking thread. A panic becomes a `Bug` error that starts with `what`.
 async fn blocking<T: Send + 'static>(what: &str, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Error::bug(format!("{what}: {error}")))?
-}
-
-/// The tablet id in a temporary directory's name, `<tablet>-<run>.tmp`; `None` for other names.
-fn parse_tmp(path: &Path) -> Option<u64> {
-    let name = path.file_name()?.to_str()?.strip_suffix(TMP_SUFFIX)?.strip_suffix('.')?;
-    name.split_once('-')?.0.parse().ok()
 }
 
 /// Run `work` until the task is cancelled. Cancellation drops the future, which aborts its requests.

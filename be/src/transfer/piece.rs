@@ -7,7 +7,7 @@ use crate::sync;
 use crate::transfer::blob_writer::{BlobWriter, Destination};
 use crate::transfer::plan::{Fetch, Want};
 use blake3::hazmat::{ChainingValue, HasherExt, Mode, merge_subtrees_non_root, merge_subtrees_root};
-use coffer_repo::Checksum;
+use coffer_repo::{Checksum, PackId};
 use coffer_stdx::Result;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex};
 
 #[derive(Clone)]
 pub(super) struct Piece {
-    blob: Arc<SplitBlob>,
+    /// `None` for a [`gap`].
+    blob: Option<Arc<SplitBlob>>,
     /// The piece's position in its blob.
     range: Range<u64>,
 }
@@ -43,19 +44,31 @@ pub(super) fn split(fetch: Fetch, piece_bytes: u64) -> Vec<(Fetch, Option<Piece>
         let start = index * piece_bytes;
         let (offset, length) = (fetch.range.start + start, piece_bytes.min(length - start));
         let wants = blob.wants.iter().map(|want| Want { offset, length, ..*want }).collect();
-        let piece = Piece { blob: Arc::clone(&blob), range: start..start + length };
+        let piece = Piece { blob: Some(Arc::clone(&blob)), range: start..start + length };
         (Fetch { pack: fetch.pack, range: offset..offset + length, wants }, Some(piece))
     };
     (0..pieces).map(piece).collect()
 }
 
+/// The read of a range that an existing file lacks. It is not hashed, so the caller must check the whole file afterwards.
+pub(super) fn gap(pack: PackId, blob: Want, range: Range<u64>) -> (Fetch, Option<Piece>) {
+    let want = Want { offset: blob.offset + range.start, length: range.end - range.start, ..blob };
+    (
+        Fetch { pack, range: want.offset..want.offset + want.length, wants: vec![want] },
+        Some(Piece { blob: None, range }),
+    )
+}
+
 impl Piece {
     /// Opens the blob's files. The first piece to arrive creates them. Blocking.
     pub(super) fn writer(&self, paths: impl Iterator<Item = PathBuf>) -> Result<BlobWriter> {
-        let mut files_exist = sync::lock(&self.blob.files_exist);
+        let Some(blob) = &self.blob else {
+            return Ok(BlobWriter::unhashed(paths.map(Destination::open).collect::<Result<_>>()?, self.range.clone()));
+        };
+        let mut files_exist = sync::lock(&blob.files_exist);
         let open = |path| match *files_exist {
             true => Destination::open(path),
-            false => Destination::create(path, self.blob.wants[0].length),
+            false => Destination::create(path, blob.wants[0].length),
         };
         let files = paths.map(open).collect::<Result<_>>()?;
         *files_exist = true;
@@ -64,9 +77,10 @@ impl Piece {
 
     /// Records this piece's hash. If it was the last, returns the checksum and the wants of the whole blob.
     pub(super) fn finish(&self, hasher: &blake3::Hasher) -> Option<(Checksum, &[Want])> {
-        let mut hashes = sync::lock(&self.blob.hashes);
+        let blob = self.blob.as_ref()?;
+        let mut hashes = sync::lock(&blob.hashes);
         hashes.insert(self.range.start, hasher.finalize_non_root());
-        (hashes.len() as u64 == self.blob.pieces).then(|| (root(hashes.values().copied().collect()), &*self.blob.wants))
+        (hashes.len() as u64 == blob.pieces).then(|| (root(hashes.values().copied().collect()), &*blob.wants))
     }
 }
 

@@ -2,7 +2,7 @@
 //! extracts, hashes and writes the blobs.
 //!
 //! A blob whose BLAKE3 differs from the manifest's fails with `Corrupt`, naming the pack and offset. Its file is in a
-//! `.tmp` directory, which is removed.
+//! `.tmp` directory, whose files the next attempt checks again.
 
 use crate::task::context::ProgressSink;
 use crate::throttle;
@@ -117,7 +117,8 @@ impl Sink {
             throttle::admit(chunk.len() as u64);
             self.push(&chunk)?;
         }
-        self.finish()
+        let finished = self.finish();
+        finished.and(self.open.map_or(Ok(()), |blob| blob.writer.abandon()))
     }
 
     fn damage(&self, message: String) -> Error {

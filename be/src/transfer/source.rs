@@ -3,7 +3,10 @@
 use crate::snapshot::bundle::{Size, TabletSnapshot, bundles};
 use crate::tablet::{DataFile, Deletion, Rowset, TabletMeta, TabletStore};
 use crate::transfer::base::Bases;
+use crate::transfer::checkpoint::pack_digest;
+use crate::transfer::offer::Offer;
 use bytes::Bytes;
+use coffer_repo::body::entries;
 use coffer_repo::plan::PackPlan;
 use coffer_repo::{Checksum, DeleteRecord, FileRecord, PackFile, PackId, RowsetRecord, TabletRecord, reuse};
 use coffer_stdx::error::Context;
@@ -44,11 +47,14 @@ pub(super) fn find(store: &TabletStore, job: u64, tablets: &[u64]) -> Result<Vec
 }
 
 impl Source {
-    /// Reads the meta of a snapshot and, in an incremental backup, plans what to reuse. Blocking.
-    pub(super) fn load(snapshot: TabletSnapshot, bases: Option<&Bases>) -> Result<Source> {
+    /// Reads the meta of a snapshot, and plans what to reuse from bases and from interrupted backups. Blocking.
+    pub(super) fn load(snapshot: TabletSnapshot, bases: Option<&Bases>, offer: Option<&Offer>) -> Result<Source> {
         let meta = snapshot.meta()?;
         let may_age = bases.is_some() && !meta.schema.model.is_duplicate() && meta.bytes() >= reuse::MIN_WASTE_BYTES;
         let mut record = plan(&meta, bases)?;
+        if let Some(offer) = offer {
+            record = offer.apply(record)?;
+        }
         // The conditions of a DELETE may hold erased values, so leave out those that apply to no file.
         let oldest =
             record.rowsets.iter().find(|one| !one.files.is_empty()).map_or(meta.version, |one| one.end_version);
@@ -141,6 +147,20 @@ pub(super) fn pack_file(sources: &[Source], at: FileAt) -> Result<PackFile> {
     let record = record(sources, at);
     let path = sources[at.tablet as usize].snapshot.file_path(&record.name);
     Ok(PackFile { path, bytes: record.length, checksum: record.checksum()? })
+}
+
+/// The records as they will be once `packs` are stored, with each pack's digest in place of its id.
+pub(super) fn planned_records(sources: &[Source], packs: &[Vec<FileAt>]) -> Result<Vec<TabletRecord>> {
+    let mut records = Vec::from_iter(sources.iter().map(|source| source.record.clone()));
+    for pack in packs {
+        let files = pack.iter().map(|at| pack_file(sources, *at)).collect::<Result<Vec<PackFile>>>()?;
+        let digest = Bytes::copy_from_slice(pack_digest(&files).as_bytes());
+        for (at, entry) in pack.iter().zip(entries(&files)) {
+            let file = &mut records[at.tablet as usize].rowsets[at.rowset as usize].files[at.file as usize];
+            (file.pack, file.offset) = (digest.clone(), entry.offset);
+        }
+    }
+    Ok(records)
 }
 
 pub(super) fn set_location(sources: &mut [Source], at: FileAt, pack: &PackId, offset: u64) {

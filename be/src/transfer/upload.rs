@@ -5,8 +5,8 @@
 //!
 //! The last step writes the result to `snapshot/<job>/part-<n>.json`, and a repeated task replies from that file. Until
 //! then each stored pack is checkpointed (`checkpoint`), so a retry sends only the other packs, under new names. Packs that
-//! were stored but not checkpointed stay in the job's pack folder: they are removed if the job fails, and remain unused
-//! if it succeeds.
+//! were stored but not checkpointed stay unused in the job's pack folder. If the job is interrupted, the next one learns the
+//! others from `uploaded`, and gets them as an `offer`.
 
 use crate::snapshot::bundle::{Size, TabletSnapshot};
 use crate::task::context::{ProgressSink, TaskContext};
@@ -15,9 +15,10 @@ use crate::transfer::checkpoint::{self, UploadCheckpoint};
 use crate::transfer::limits::{
     FILES_PER_BATCH, IN_FLIGHT_BYTES, MIN_UNBUFFERED_BYTES, PACK_SLOTS, PACKS, PENDING_PACKS, RATE_LIMITED_PACKS,
 };
+use crate::transfer::offer::Offer;
 use crate::transfer::pack_sizes::PackSizes;
 use crate::transfer::source::{self, FileAt, Source};
-use crate::transfer::{RunId, blocking, open, open_known, or_cancelled};
+use crate::transfer::{RunId, blocking, notes, open, open_known, or_cancelled, uploaded};
 use crate::{sync, throttle};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
@@ -59,6 +60,9 @@ pub(super) async fn upload(
     if let Some(done) = local.done(&repository, &snapshot).await? {
         return Ok(done);
     }
+    let result = local.path.clone();
+    let read_notes = move || Ok((Offer::read(&result).map(Arc::new), uploaded::planned_pack_bytes(&result)));
+    let (offer, planned_pack_bytes) = blocking("notes of an upload", read_notes).await?;
     let uploader = Uploader {
         ctx,
         job: work.job_id,
@@ -67,11 +71,12 @@ pub(super) async fn upload(
         snapshot,
         part: work.part,
         prefix: work.pack_prefix.parse()?,
-        target: if work.pack_target_bytes == 0 {
-            coffer_repo::plan::DEFAULT_TARGET_BYTES
-        } else {
-            work.pack_target_bytes
+        target: match planned_pack_bytes.unwrap_or(work.pack_target_bytes) {
+            0 => coffer_repo::plan::DEFAULT_TARGET_BYTES,
+            bytes => bytes,
         },
+        offer,
+        result: local.path.clone(),
         is_rate_limited: work
             .storage
             .iter()
@@ -130,6 +135,9 @@ struct Uploader<'a> {
     pending: Arc<Semaphore>,
     checkpoint: UploadCheckpoint,
     bases: Option<Arc<Bases>>,
+    offer: Option<Arc<Offer>>,
+    /// The task's [`notes::result_path`].
+    result: PathBuf,
 }
 
 impl Uploader<'_> {
@@ -149,18 +157,22 @@ impl Uploader<'_> {
         })
         .await?;
         let (mut rest, mut packs, mut new_bytes) = (snapshots.as_slice(), Vec::new(), 0);
-        while !rest.is_empty() {
+        for number in 0.. {
+            if rest.is_empty() {
+                break;
+            }
             let (now, later) = rest.split_at(batch_length(rest, self.bases.as_deref()));
             rest = later;
-            let (batch, bases) = (now.to_vec(), self.bases.clone());
-            let load = move || batch.into_iter().map(|snapshot| Source::load(snapshot, bases.as_deref())).collect();
+            let (batch, bases, offer) = (now.to_vec(), self.bases.clone(), self.offer.clone());
+            let load = move |snapshot| Source::load(snapshot, bases.as_deref(), offer.as_deref());
+            let load = move || batch.into_iter().map(load).collect();
             let sources: Vec<Source> = blocking("snapshots", load).await?;
             for (snapshot, source) in now.iter().zip(&sources) {
                 let (all, new) = (snapshot.size(), source::new_size(&source.record));
                 self.ctx.progress.add(all.bytes - new.bytes, all.files - new.files);
                 new_bytes += new.bytes;
             }
-            let (sources, made) = self.batch(sources).await?;
+            let (sources, made) = self.batch(number, sources).await?;
             packs.extend(made);
             writer = blocking("manifest", move || {
                 sources.into_iter().try_for_each(|source| writer.tablet(source.record))?;
@@ -178,15 +190,25 @@ impl Uploader<'_> {
     }
 
     /// Upload the new files of these tablets and record their locations. Also returns the packs.
-    async fn batch(&self, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<StoredPack>)> {
+    async fn batch(&self, number: usize, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<StoredPack>)> {
         let from = &sources;
         let sizes = PackSizes::new(from.iter().map(|source| source::new_size(&source.record).bytes).sum());
-        let places: Vec<(StoredPack, Vec<(FileAt, u64)>)> =
-            stream::iter(source::packs(from, sizes.target(self.target)))
-                .map(|pack| self.pack(from, pack, sizes))
-                .buffer_unordered(if self.is_rate_limited { RATE_LIMITED_PACKS } else { PACKS })
-                .try_collect()
-                .await?;
+        let planned = source::packs(from, sizes.target(self.target));
+        // A single pack is either in the finished manifest part, or lost.
+        if planned.len() > 1 {
+            let (records, result, target) =
+                (source::planned_records(from, &planned)?, self.result.clone(), self.target);
+            blocking("plan of an upload", move || {
+                uploaded::write_plan(&result, number, target, &records);
+                Ok(())
+            })
+            .await?;
+        }
+        let places: Vec<(StoredPack, Vec<(FileAt, u64)>)> = stream::iter(planned)
+            .map(|pack| self.pack(from, pack, sizes))
+            .buffer_unordered(if self.is_rate_limited { RATE_LIMITED_PACKS } else { PACKS })
+            .try_collect()
+            .await?;
         let packs = places.iter().map(|(pack, _)| *pack).collect();
         for (pack, places) in places {
             for (at, offset) in places {
@@ -430,17 +452,15 @@ impl SavedResult {
 
 impl LocalPart {
     fn new(ctx: &TaskContext, work: &v1::UploadSnapshot) -> Result<LocalPart> {
-        ctx.store.check_some_disk_works()?;
-        let disk = ctx.store.usable_disks().next().ok_or_else(|| Error::unavailable("a data directory failed"))?;
-        let path = disk.layout().snapshot_job(work.job_id).join(format!("part-{}.json", work.part));
+        let path = notes::result_path(&ctx.store, work.job_id, work.part)?;
         let v1::UploadSnapshot { repository, label, timestamp, part, pack_prefix, .. } = work;
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{repository}\n{label}\n{timestamp}\n{part}\n{pack_prefix}\n").as_bytes());
         for tablet in &work.tablet_ids {
             hasher.update(&tablet.to_le_bytes());
         }
-        let (spool, notes) = (RunId::new().tmp(&path), path.with_extension("packs"));
-        Ok(LocalPart { request: Checksum::finish(&hasher), path, checkpoint: notes, spool })
+        let (spool, checkpoint) = (RunId::new().tmp(&path), path.with_extension(notes::PACKS));
+        Ok(LocalPart { request: Checksum::finish(&hasher), path, checkpoint, spool })
     }
 
     /// The result of an earlier run of the same task, if its manifest part is still in the repository.

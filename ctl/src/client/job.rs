@@ -30,22 +30,21 @@ pub async fn follow(session: &mut Session, show: &str, what: &str) -> Result<End
     until_end(session, show, what, progress::spinner(what), &mut |_, _| {}).await
 }
 
-/// Like [`follow`], without a progress bar.
-pub(crate) async fn follow_quietly(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
-    until_end(session, show, what, ProgressBar::hidden(), &mut |_, _| {}).await
-}
-
 /// Like [`follow`], but prints progress lines to standard error if it is not a terminal.
 pub(crate) async fn follow_with_progress(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
+    until_end(session, show, what, progress::spinner(what), &mut progress_lines(what)).await
+}
+
+/// Returns a function for [`until_end`] that prints progress lines, unless standard error is a terminal.
+pub(crate) fn progress_lines(what: &str) -> impl FnMut(&Row, bool) + Send {
     let aloud = !std::io::stderr().is_terminal();
     let mut last = Instant::now();
-    let mut tell = |row: &Row, new_state: bool| {
+    move |row: &Row, new_state: bool| {
         if aloud && (new_state || last.elapsed() >= PROGRESS_INTERVAL) {
             last = Instant::now();
             screen::stderr_line(&format!("{what}: {}", progress_line(row)));
         }
-    };
-    until_end(session, show, what, progress::spinner(what), &mut tell).await
+    }
 }
 
 fn progress_line(row: &Row) -> String {
@@ -66,7 +65,8 @@ fn progress_line(row: &Row) -> String {
     text
 }
 
-async fn until_end(
+/// Gives `tell` every row that it sees, and whether its state is new.
+pub(crate) async fn until_end(
     session: &mut Session,
     show: &str,
     what: &str,

@@ -108,7 +108,8 @@ impl<'a> Run<'a> {
     /// Run the remaining steps, up to the end of the restore.
     async fn advance(&mut self, state: &mut State) -> Result<()> {
         if state.step == Step::BackingUp {
-            self.back_up(state).await?;
+            let mut best_bytes = 0;
+            while !self.back_up(state, &mut best_bytes).await? {}
             self.record_step(state, Step::BackedUp)?;
         }
         if state.step == Step::BackedUp {
@@ -117,7 +118,8 @@ impl<'a> Run<'a> {
             self.record_step(state, Step::Restoring)?;
         }
         if state.step == Step::Restoring {
-            self.restore(state).await?;
+            let mut best_bytes = 0;
+            while !self.restore(state, &mut best_bytes).await? {}
             self.add_properties(&state.request.database).await?;
             self.record_step(state, Step::Restored)?;
         }
@@ -128,7 +130,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn back_up(&mut self, state: &mut State) -> Result<()> {
+    /// Returns false if another job must continue this one; see [`Cluster::follow_attempt`].
+    async fn back_up(&mut self, state: &mut State, best_bytes: &mut u64) -> Result<bool> {
         let (database, label) = (state.request.database.clone(), state.label.clone());
         let repository = state.request.repository.clone();
         let show = client::show_backup(&database, &label);
@@ -153,13 +156,13 @@ impl<'a> Run<'a> {
                 .await?;
         }
         if next != Next::Continue || seen == JobStatus::Finished {
-            let ended = self.source.follow(&show, "backup").await?;
+            let Some(ended) = self.source.follow_attempt(&show, "backup", best_bytes).await? else { return Ok(false) };
             state.backup = Some(JobStats::of(&ended));
         }
         let timestamp = self.source.snapshot(&repository, &label).await?;
         state.timestamp =
             Some(timestamp.ok_or_else(|| Error::not_found(format!("no snapshot {label} after its backup")))?);
-        Ok(())
+        Ok(true)
     }
 
     /// Fail if tables with the migrated names were created at the target after planning.
@@ -182,7 +185,8 @@ impl<'a> Run<'a> {
         Ok(names.filter(|name| state.tables.contains(name)).collect())
     }
 
-    async fn restore(&mut self, state: &mut State) -> Result<()> {
+    /// Like [`Run::back_up`].
+    async fn restore(&mut self, state: &mut State, best_bytes: &mut u64) -> Result<bool> {
         let label = &state.label;
         let there = self.tables_at_target(state).await?;
         let show = show_restore(state);
@@ -196,9 +200,9 @@ impl<'a> Run<'a> {
                 )));
             }
         }
-        let ended = self.target.follow(&show, "restore").await?;
+        let Some(ended) = self.target.follow_attempt(&show, "restore", best_bytes).await? else { return Ok(false) };
         state.restore = Some(JobStats::of(&ended));
-        Ok(())
+        Ok(true)
     }
 
     /// Copies the database properties that the target lacks. Existing ones keep their values.

@@ -84,12 +84,40 @@ impl Cluster {
 
     /// Waits until the job that `show` lists has finished, and returns its row.
     pub(super) async fn follow(&mut self, show: &str, what: &str) -> Result<Row> {
-        let mut session = self.take_session();
-        let ended = match self.detail {
-            Detail::Nothing => job::follow_quietly(&mut session, show, what).await,
-            Detail::Bars => job::follow(&mut session, show, what).await,
-            Detail::Lines => job::follow_with_progress(&mut session, show, what).await,
+        self.follow_rows(show, what, &mut |_| {}).await
+    }
+
+    /// Like [`Cluster::follow`], but returns `None` if the job has timed out after getting further than `best_bytes`, which it
+    /// updates. The caller then sends the statement again, and the cluster continues the job's work.
+    pub(super) async fn follow_attempt(&mut self, show: &str, what: &str, best_bytes: &mut u64) -> Result<Option<Row>> {
+        let (before, mut has_timed_out) = (*best_bytes, false);
+        let mut watch = |row: &Row| {
+            *best_bytes = row.get("BytesDone").parse().unwrap_or(0).max(*best_bytes);
+            has_timed_out = row.get("Status").starts_with("[TIMEOUT");
         };
+        match self.follow_rows(show, what, &mut watch).await {
+            Err(_) if has_timed_out && *best_bytes > before => {
+                self.tell(&format!("the {what} has reached its timeout; continuing it in another job"));
+                Ok(None)
+            }
+            ended => ended.map(Some),
+        }
+    }
+
+    async fn follow_rows(&mut self, show: &str, what: &str, watch: &mut (dyn FnMut(&Row) + Send)) -> Result<Row> {
+        let (mut session, mut lines, detail) = (self.take_session(), job::progress_lines(what), self.detail);
+        let bar = if matches!(detail, Detail::Nothing) {
+            indicatif::ProgressBar::hidden()
+        } else {
+            crate::client::progress::spinner(what)
+        };
+        let mut tell = |row: &Row, is_new_state: bool| {
+            watch(row);
+            if matches!(detail, Detail::Lines) {
+                lines(row, is_new_state);
+            }
+        };
+        let ended = job::until_end(&mut session, show, what, bar, &mut tell).await;
         self.put_back(session);
         Ok(ended?.row)
     }

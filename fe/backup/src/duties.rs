@@ -5,6 +5,7 @@ use crate::backup::sweeps::Sweeps;
 use crate::context::Context;
 use crate::copy::kind::Copying;
 use crate::drill::kind::Drilling;
+use crate::leftovers::Leftovers;
 use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::repository::index::Indexes;
@@ -53,6 +54,7 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(Counted(Activity::Verify, Drivers::of(context, |_, _| Some(Verifying::default()))))
         .with(Counted(Activity::Copy, Drivers::of(context, Copying::of)))
         .with(Counted(Activity::Backup, Sweeps(context.clone())))
+        .with(Counted(Activity::Backup, Leftovers(context.clone())))
         .with(Counted(Activity::Copy, Schedules(context.clone(), Role::Copy)))
         .with(Counted(Activity::ArchiveCopy, copy::archive::ArchiveCopies(context.clone())))
         .with(Counted(Activity::Log, log::write::Batches(context.clone())))

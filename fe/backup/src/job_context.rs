@@ -3,20 +3,24 @@
 use crate::context::Context;
 use crate::job::action::{Fact, Key};
 use crate::job::clock::Clock;
+use crate::job::pace::PaceMeter;
 use crate::job::stall::StallDetector;
 use coffer_fe_cluster::repositories::{JobTask, Purpose};
 use coffer_fe_cluster::timeouts::Timeouts;
+use coffer_proto::channel::MAX_FILE_LIST_BYTES;
 use coffer_proto::ids::{BackendId, JobId, RepositoryId, TabletId};
+use coffer_proto::v1::resume_client::ResumeClient;
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::Repository;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::requests::Activity;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
+use tonic::transport::Channel;
 
 /// How long an attempt to write or remove a lease or a snapshot's metadata waits for the repository's next answer.
 const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -29,18 +33,23 @@ pub(crate) struct JobContext {
     pub(crate) clock: Clock,
     began: Instant,
     stall: Arc<Mutex<StallDetector>>,
+    pace: Arc<Mutex<PaceMeter>>,
 }
 
 impl JobContext {
     pub(crate) fn new(context: Context, id: JobId) -> JobContext {
         let clock = Clock::start();
         let stall = Arc::new(Mutex::new(StallDetector::new(Timeouts::current().stall_ms, clock.now_ms())));
-        JobContext { id, context, clock, began: Instant::now(), stall }
+        JobContext { id, context, clock, began: Instant::now(), stall, pace: Arc::default() }
     }
 
     pub(crate) fn stall_detector(&self) -> MutexGuard<'_, StallDetector> {
         // Poisoning is harmless: the detector only affects what is reported.
         self.stall.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn pace_meter(&self) -> MutexGuard<'_, PaceMeter> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn report(&self, key: Key, progress: &v1::Progress) {
@@ -114,11 +123,31 @@ impl JobContext {
         self.context.backends.settled(backend, &prefixes).await;
     }
 
-    /// Removes the job's files on a backend.
+    /// Removes the job's files on a backend, except the work that a later job can continue.
     pub(crate) async fn remove_files(&self, backend: BackendId) -> Result<Fact> {
-        let work = Work::Release(v1::ReleaseJob { job_id: self.id.0 });
-        let id = format!("release/{}/{}", self.id, self.context.backends.unique());
-        self.send(Key::Release(backend), backend, id, work).await.map(|_| Fact::Done)
+        self.context.backends.release_job(&self.context.meta, backend, self.id).await.map(|()| Fact::Done)
+    }
+
+    /// Calls a backend's `Resume` service. `None` after any error that a retry would not cure, as from a backend of release
+    /// 0.4.0: the job then only transfers more.
+    pub(crate) async fn call_resume<T, F>(
+        &self,
+        backend: BackendId,
+        request: impl FnOnce(ResumeClient<Channel>) -> F,
+    ) -> Result<Option<T>>
+    where
+        F: Future<Output = Result<T, tonic::Status>>,
+    {
+        let call = |channel| request(ResumeClient::new(channel).max_decoding_message_size(MAX_FILE_LIST_BYTES));
+        match self.context.backends.call(&self.context.backend(backend)?, call).await {
+            Err(error)
+                if !matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled) =>
+            {
+                tracing::warn!(job = self.id.0, %backend, %error, "cannot reuse the work of an interrupted job");
+                Ok(None)
+            }
+            reply => reply.map(Some),
+        }
     }
 }
 

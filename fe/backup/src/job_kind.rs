@@ -4,6 +4,7 @@
 use crate::job::action::{Action, Fact, Task};
 use crate::job::carried::Carried;
 use crate::job::cluster_status::Facts;
+use crate::job::pace::Extent;
 use crate::job::progress::JobProgress;
 use crate::job::runtime_state::Memory;
 use crate::job_context::JobContext;
@@ -83,6 +84,11 @@ pub(crate) trait JobKind: Send + Sync + 'static {
 
     /// During a transfer, the bytes of its finished tasks.
     fn moved_bytes(&self, _: JobId, _: &State, _: &Memory) -> Option<u64> {
+        None
+    }
+
+    /// How far the job has come; `None` before its transfer begins.
+    fn extent(&self, _: JobId, _: &State, _: &JobProgress) -> Option<Extent> {
         None
     }
 

@@ -7,7 +7,7 @@
 //! made in, so a stale one is rejected.
 //!
 //! Modules, bottom to top: `job`, `dating`, `repository_state`, `submit` | `context` | `job_context`, `damage`, `log`, `erasure` |
-//! `job_kind`, `job_lease`, `repository` | `scheduler`, `backup` | `restore`, `past_rows` | `global`, `lost`, `copy`, `archive`,
+//! `job_kind`, `job_lease`, `leftovers`, `repository` | `scheduler`, `backup` | `restore`, `past_rows` | `global`, `lost`, `copy`, `archive`,
 //! `attachment` | `schedule`, `recover`, `history` | `verify`, `status`, `drill` | `notification` | `duties`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -28,6 +28,7 @@ pub mod job;
 mod job_context;
 mod job_kind;
 mod job_lease;
+mod leftovers;
 pub mod log;
 pub mod lost;
 pub mod notification;

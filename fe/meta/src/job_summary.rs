@@ -5,6 +5,7 @@ use crate::catalog::copy::CopyJob;
 use crate::catalog::drill;
 use crate::catalog::job::{BackupState, JobError, JobTimes, RestoreState};
 use crate::catalog::job_condition::{Activity, Pause, Stall};
+use crate::catalog::long_jobs::Pace;
 use crate::catalog::verify::{VerifyJob, VerifyMode, VerifyTarget};
 use crate::error::ErrorKind;
 use crate::jobs::JobRef;
@@ -79,6 +80,10 @@ pub struct JobSummary<'a> {
     pub damaged_objects: u64,
     pub stall: Option<&'a Stall>,
     pub pause: Option<&'a Pause>,
+    /// Set once an active job has transferred for some seconds.
+    pub pace: Option<&'a Pace>,
+    /// Whether the job timed out while it was advancing, so that Coffer continues it in another job.
+    pub is_continued: bool,
     /// Whether a pause takes effect in this state. A backup must first link its files, while their versions exist.
     pub(crate) can_wait: bool,
     /// Whether only short steps are left, during which a restore blocks loads.
@@ -215,6 +220,8 @@ impl State {
             damaged_objects: 0,
             stall: condition.and_then(|condition| condition.stall.as_ref()),
             pause: condition.and_then(|condition| condition.pause.as_ref()),
+            pace: self.resilience.long_jobs.paces.get(&id),
+            is_continued: condition.is_some_and(|condition| condition.successor_timeout_s.is_some()),
             can_wait: true,
             is_committing: false,
             has_yielded: condition.is_some_and(|condition| condition.yielded),

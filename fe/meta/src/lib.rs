@@ -19,6 +19,7 @@ pub mod history;
 pub mod job_control;
 pub mod job_summary;
 pub mod jobs;
+mod leftovers;
 pub mod limits;
 pub mod lookup;
 pub mod requests;

@@ -1,6 +1,6 @@
-//! PAUSE and RESUME of copies and verifications.
+//! PAUSE and RESUME of copies and verifications, and ALTER JOB.
 
-use crate::ast::PauseJobs;
+use crate::ast::{AnyStatement, PauseJobs};
 use crate::cursor::Cursor;
 use crate::{backup, verify};
 use coffer_fe_meta::error::Result;
@@ -8,6 +8,20 @@ use coffer_fe_meta::job_summary::Kind;
 
 pub(super) fn starts(cursor: &Cursor<'_>) -> bool {
     cursor.is_one_of(&["PAUSE", "RESUME"]) && (cursor.is_nth(1, "COPY") || cursor.is_nth(1, "VERIFY"))
+}
+
+/// The ALTER JOB of Doris, which changes a scheduled INSERT, has no SET.
+pub(super) fn starts_alter(cursor: &Cursor<'_>) -> bool {
+    cursor.is("ALTER") && cursor.is_nth(1, "JOB") && cursor.is_nth(3, "SET")
+}
+
+/// `ALTER JOB id SET [PROPERTIES] (...)`
+pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<AnyStatement> {
+    cursor.eat_all(&["ALTER", "JOB"]);
+    let job = cursor.number("a job id")?;
+    cursor.need("SET")?;
+    cursor.eat("PROPERTIES");
+    Ok(AnyStatement::AlterJob { job, properties: cursor.properties()? })
 }
 
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<PauseJobs> {

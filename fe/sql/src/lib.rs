@@ -86,6 +86,8 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
             Ok(AnyStatement::ExportMetadata)
         } else if cursor.eat_all(&["ADMIN", "CONFIRM", "METADATA", "EXPORT"]) {
             Ok(AnyStatement::ConfirmMetadataExport)
+        } else if job::starts_alter(cursor) {
+            job::alter(cursor)
         } else if job::starts(cursor) {
             job::parse(cursor).map(AnyStatement::PauseJobs)
         } else if cursor.is("SET") {

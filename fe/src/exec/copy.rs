@@ -4,6 +4,7 @@ use crate::exec::answer::{Answer, RowSet};
 use crate::exec::backup::show::{condition, status, time};
 use crate::exec::context::Context;
 use coffer_fe_backup::copy;
+use coffer_fe_backup::status::pace::timeout_warning;
 use coffer_fe_meta::catalog::copy::{CopyJob, CopyResult};
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
@@ -66,11 +67,11 @@ pub(super) fn rows(context: &Context, repository: Option<&str>) -> Result<RowSet
     let state = context.meta.view(State::clone);
     let id = repository.map(|name| state.repository(name).map(|found| found.id)).transpose()?;
     let jobs = state.extensions().copies.values().filter(|job| id.is_none_or(|id| job.uses(id)));
-    let rows = jobs.map(|job| row(job).into_iter().chain(condition(&state, job.id)).collect()).collect();
+    let rows = jobs.map(|job| row(&state, job).into_iter().chain(condition(&state, job.id)).collect()).collect();
     Ok(RowSet { rows, ..RowSet::new(COLUMNS) })
 }
 
-fn row(job: &CopyJob) -> Vec<Option<String>> {
+fn row(state: &State, job: &CopyJob) -> Vec<Option<String>> {
     let (progress, is_finished) = (&job.progress, job.is_over() && job.error.is_none());
     let total = if is_finished { progress.bytes } else { progress.total_bytes.max(progress.bytes) };
     let percent = if is_finished { 100 } else { (u128::from(progress.bytes) * 100 / u128::from(total.max(1))).min(99) };
@@ -93,6 +94,12 @@ fn row(job: &CopyJob) -> Vec<Option<String>> {
         time(job.created_ms),
         job.finished_ms.and_then(time),
         Some(progress.retrying.clone().unwrap_or_default()),
-        Some(job.result.as_ref().map(|result| result.warnings.join("\n")).unwrap_or_default()),
+        Some(
+            job.result
+                .as_ref()
+                .map(|result| result.warnings.join("\n"))
+                .or_else(|| timeout_warning(state, job.id))
+                .unwrap_or_default(),
+        ),
     ]
 }

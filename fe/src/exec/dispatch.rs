@@ -47,6 +47,7 @@ pub(crate) fn execute_any<'a>(
                 filter::apply(rows, &filter).map(Answer::Rows)
             }
             AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
+            AnyStatement::AlterJob { job, properties, .. } => job_control::alter(context, job, &properties).await,
             AnyStatement::ShowBackupLog { repository, filter, .. } => {
                 backup_log::show(context, &repository, &filter).await.map(Answer::Rows)
             }

@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 145] = files![
+pub(super) static FILES: [&str; 146] = files![
     "admin-clean-trash",
     "admin-compact-table",
     "admin-export-metadata",
@@ -20,6 +20,7 @@ pub(super) static FILES: [&str; 145] = files![
     "admin-show-replica",
     "alter-backup-schedule",
     "alter-database",
+    "alter-job",
     "alter-repository",
     "alter-snapshot",
     "alter-system-add-backend",

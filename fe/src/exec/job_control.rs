@@ -1,13 +1,15 @@
 //! CANCEL, PAUSE and RESUME of copies and verifications. A statement acts on every running job that matches.
+//! ALTER JOB changes one job of any kind.
 
 use crate::exec::answer::{Answer, Done};
 use crate::exec::backup::condition_change;
 use crate::exec::context::Context;
-use coffer_fe_meta::command::Command;
+use coffer_fe_backup::backup::submit::properties::lower_keys;
+use coffer_fe_meta::command::{Command, Extension, JobChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::job_summary::Kind;
 use coffer_fe_raft::preparatory;
-use coffer_fe_sql::ast::PauseJobs;
+use coffer_fe_sql::ast::{PauseJobs, Properties};
 use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
 
@@ -39,6 +41,19 @@ pub(super) async fn pause_or_resume(context: &Context, statement: &PauseJobs) ->
         return Err(none_running(statement.family));
     }
     Ok(Answer::Done(Done { info: infos.join("; "), ..all }))
+}
+
+pub(super) async fn alter(context: &Context, job: u64, properties: &Properties) -> Result<Answer> {
+    let mut left = lower_keys(properties);
+    let timeout = left.remove("timeout").filter(|_| left.is_empty());
+    let Some(timeout_s) = timeout.and_then(|text| text.trim().parse::<u64>().ok()) else {
+        return Err(Error::invalid(format!(
+            "Cannot alter job {job}: only its timeout can be set, in seconds. Write ALTER JOB {job} SET (\"timeout\" = \"604800\")"
+        )));
+    };
+    let change = JobChange::RaiseTimeout { timeout_s };
+    context.meta.propose(Extension::Job { job: JobId(job), change }.at(now_ms())).await?;
+    Ok(Answer::affected(1, ""))
 }
 
 fn running(context: &Context, family: Kind, repository: Option<&str>, id: Option<u64>) -> Result<Vec<JobId>> {

@@ -6,6 +6,7 @@ pub(crate) mod cleanup;
 mod collector;
 mod expiry;
 mod garbage;
+mod interrupted;
 mod late_cleanup;
 mod locked;
 pub(crate) mod progress;

@@ -68,8 +68,8 @@ pub struct Inventory {
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
     Statement,
-    /// One job of a continuous verification, with the pass that it ends.
-    Turn(Option<Verified>, Inherited<'a>),
+    /// One job of a continuous verification, with the pass that it ends, and the most bytes that it adds to its share.
+    Turn(Option<Verified>, Inherited<'a>, u64),
 }
 
 impl Inventory {
@@ -84,14 +84,17 @@ impl Inventory {
         newest: Vec<(&SnapshotHead, Unread)>,
         bounds: (u64, u64),
         stored: &Packs,
+        mut max_bytes: u64,
     ) -> BTreeSet<PackId> {
         let (listed, mut added) =
             (BTreeSet::from_iter(self.packs.iter().map(|pack| pack.contents.id)), BTreeSet::new());
         for (head, mut unread) in newest.into_iter().filter(|(head, _)| head.damage.is_empty()) {
             unread.packs.retain(|pack, _| !listed.contains(pack) && !self.suspects.contains(pack));
-            if !unread.packs.is_empty() && !unread.is_due(bounds.1) {
+            let bytes: u64 = unread.packs.keys().filter_map(|pack| Some(stored.get(pack)?.bytes)).sum();
+            if !unread.packs.is_empty() && (!unread.is_due(bounds.1) || bytes > max_bytes) {
                 continue;
             }
+            max_bytes -= bytes;
             self.completed.insert(head.id.clone(), unread.rest_since_ms);
             for (id, blob) in unread.packs.into_iter().filter(|(id, _)| added.insert(*id)) {
                 let bytes = stored.get(&id).map_or(0, |stat| stat.bytes);
@@ -120,19 +123,20 @@ impl Repository {
         from: u64,
         completes: Option<Verified>,
     ) -> Result<Inventory> {
-        self.inventory_of_schedule(request, from, completes, &|_| false).await
+        self.inventory_of_schedule(request, from, completes, &|_| false, u64::MAX).await
     }
 
     /// Like [`Repository::inventory_of_turn`]. It also covers the snapshots with the scope's label prefix that the schedule has
-    /// `inherited` from one with another id, and the archive after them.
+    /// `inherited` from one with another id, and the archive after them. It adds at most `max_added_bytes` of unread packs.
     pub async fn inventory_of_schedule(
         &self,
         request: &Request,
         from: u64,
         completes: Option<Verified>,
         inherited: &(dyn Fn(&SnapshotSummary) -> bool + Sync),
+        max_added_bytes: u64,
     ) -> Result<Inventory> {
-        self.whole_inventory(request, from, Purpose::Turn(completes, inherited)).await
+        self.whole_inventory(request, from, Purpose::Turn(completes, inherited, max_added_bytes)).await
     }
 
     async fn whole_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
@@ -179,12 +183,12 @@ impl Repository {
     async fn take_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
         let (mut heads, strays) = match purpose {
             Purpose::Statement => self.heads(&request.scope, shelf::Source::Storage).await?,
-            Purpose::Turn(_, inherited) => self.heads_with(&request.scope, inherited, shelf::Source::Known).await?,
+            Purpose::Turn(_, inherited, _) => self.heads_with(&request.scope, inherited, shelf::Source::Known).await?,
         };
         let health = &self.health().await?;
         SnapshotHead::sort(&mut heads);
         let (mut baseline, mut listing, mut tracker) = (None, Listing::default(), None);
-        if let Purpose::Turn(completes, _) = purpose {
+        if let Purpose::Turn(completes, ..) = purpose {
             let baseline = baseline.insert(self.read_baseline(&request.scope).await?);
             listing = Box::pin(self.choose_readings(&mut heads, request.selection, baseline, health)).await?;
             tracker = (request.depth == Depth::Full).then(|| Tracker::new(health, completes, &mut heads));
@@ -217,7 +221,7 @@ impl Repository {
         Box::pin(self.renew_baseline(&heads, &references, &mut inventory)).await?;
         inventory.is_part_of_pass = inventory.baseline.is_some() && request.selection.bounds() != (0, u64::MAX);
         let newest = tracker.map(|tracker| tracker.finish(&heads)).unwrap_or_default();
-        Ok(select(inventory, request, from, references, newest))
+        Ok(select(inventory, request, from, references, newest, purpose))
     }
 
     /// Checks the footers of the snapshots' packs that the baseline lacks, and adds what is intact to the next one.
@@ -333,6 +337,7 @@ fn select(
     from: u64,
     references: References,
     newest: Vec<(&SnapshotHead, Unread)>,
+    purpose: Purpose<'_>,
 ) -> Inventory {
     let References { window, packs: referenced, stored, mut databases, .. } = references;
     let ((first, last), size) =
@@ -359,7 +364,9 @@ fn select(
             inventory.packs.push(pack);
         }
     }
-    let added = inventory.complete(if inventory.next.is_none() { newest } else { Vec::new() }, (first, last), &stored);
+    let max_added_bytes = if let Purpose::Turn(.., bytes) = purpose { bytes } else { 0 };
+    let newest = if inventory.next.is_none() { newest } else { Vec::new() };
+    let added = inventory.complete(newest, (first, last), &stored, max_added_bytes);
     let is_selected = |pack: &&PackId| {
         added.contains(pack) || highest.is_some_and(|highest| (first..=highest).contains(&referenced[pack].position))
     };

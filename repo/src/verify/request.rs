@@ -88,13 +88,14 @@ impl Selection {
         }
     }
 
-    /// The position of a pack that is checked even if it lies outside the bounds.
+    /// The position of a pack that is checked even if it lies outside the bounds. It is near their end, so that a job which
+    /// continues another from its checkpoint, with a narrower range, does not skip it.
     pub(super) fn position_within(self, pack: &PackId) -> u64 {
         let (first, last) = self.bounds();
         if self.has_pack(pack) {
             self.position(pack)
         } else {
-            first + self.hash(pack.as_bytes()) % last.saturating_sub(first).max(1)
+            last - self.hash(pack.as_bytes()) % last.saturating_sub(first).clamp(1, WITHIN_SEGMENT)
         }
     }
 

@@ -121,6 +121,13 @@ impl Repository {
         Ok(self.list(Query::fresh(Folders::Label(label))).await?.with_strays())
     }
 
+    /// Like [`Labels::for_display`], for one label. The verification results are mentioned only if it has a snapshot.
+    pub async fn label_for_display(&self, label: &str) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        let Found { snapshots, mut strays, on_record, .. } = self.list(Query::fresh(Folders::Label(label))).await?;
+        strays.extend(on_record.unreadable_entry(&self.layout).filter(|_| !snapshots.is_empty()));
+        Ok((snapshots, strays))
+    }
+
     /// Lists the top level.
     pub async fn begin_listing(&self) -> Result<Labels> {
         Ok(Labels { repository: self.clone(), top: self.top_level().await? })

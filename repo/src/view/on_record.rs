@@ -8,6 +8,8 @@ use crate::verdict::Depth;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeSet;
 
+const RESULTS_NAME: &str = "(verification results)";
+
 /// Up to this many snapshots are looked up one by one. For more, a listing of all labels first rules out the dropped ones.
 const MAX_LOOKED_UP: usize = 4;
 
@@ -41,12 +43,19 @@ impl OnRecord {
     pub(super) fn unreadable_entry(self, layout: &Layout) -> Option<Stray> {
         self.unreadable.map(|error| Stray {
             path: layout.health_records(),
-            name: "(verification results)".to_owned(),
+            name: RESULTS_NAME.to_owned(),
             problem: format!(
                 "{error}. A snapshot that is listed as OK may have damage that was found earlier. Hold the snapshots that you \
                  need, then run VERIFY REPOSITORY"
             ),
         })
+    }
+}
+
+impl Stray {
+    /// Whether this entry of a listing stands for the verification results, and so concerns every snapshot.
+    pub fn is_verification_results(&self) -> bool {
+        self.name == RESULTS_NAME
     }
 }
 

@@ -9,4 +9,6 @@ mod layers;
 pub(crate) mod references;
 pub mod reuse;
 pub(crate) mod sharing;
+pub(crate) mod spool;
+pub(crate) mod uploads;
 pub(crate) mod writer;

@@ -49,7 +49,7 @@ impl Usage {
 }
 
 impl References {
-    fn add(&mut self, pack: PackId, more: Usage) {
+    pub(super) fn add(&mut self, pack: PackId, more: Usage) {
         let usage = self.packs.entry(pack).or_default();
         *usage = Usage { bytes: usage.bytes.saturating_add(more.bytes), end: usage.end.max(more.end), ..more };
     }

@@ -79,6 +79,12 @@ impl Rules {
 }
 
 impl Span {
+    /// A compaction only ever removes rows, so an equal count means that none was erased.
+    fn has_same_rows(&self) -> bool {
+        let rows = |rowsets| files(rowsets).map(|file| u128::from(file.rows)).sum::<u128>();
+        rows(&self.base) == rows(&self.local)
+    }
+
     fn extra_files(&self) -> usize {
         files(&self.base).count().saturating_sub(files(&self.local).count())
     }
@@ -103,12 +109,47 @@ impl Span {
 ///
 /// `same_lineage` guarantees that the base is an earlier state of the same tablet. Without it, only files with equal
 /// hashes are reused.
-pub fn plan(mut local: TabletRecord, base: TabletRecord, same_lineage: bool, rules: &Rules) -> TabletRecord {
-    match_hashes(&mut local, &base, rules);
-    let identity = |tablet: &TabletRecord| (tablet.tablet_id, tablet.partition_id);
-    if !same_lineage || identity(&local) != identity(&base) || base.version > local.version {
-        return local;
+pub fn plan(local: TabletRecord, base: TabletRecord, same_lineage: bool, rules: &Rules) -> TabletRecord {
+    plan_with(local, base, rules, same_lineage.then_some(|_: &Span| true))
+}
+
+/// Like [`plan`], for a full backup that continues an interrupted one. It takes no file with rows that the replica no longer
+/// stores, and no DELETE that the replica has forgotten.
+pub fn plan_full(local: TabletRecord, uploaded: TabletRecord) -> TabletRecord {
+    let accepts = knows_deletes(&local, &uploaded).then_some(Span::has_same_rows);
+    plan_with(local, uploaded, &Rules::default(), accepts)
+}
+
+/// The stored files of `uploaded` that have only rows which the replica `local` stores too.
+pub fn current_files(local: &TabletRecord, uploaded: &TabletRecord) -> Vec<FileRecord> {
+    let hashes: BTreeSet<&[u8]> = local.files().map(|file| &file.blake3[..]).collect();
+    let is_comparable = is_earlier_state(uploaded, local) && knows_deletes(local, uploaded);
+    let mut current = Vec::new();
+    for span in spans(local.rowsets.clone(), uploaded.rowsets.clone()) {
+        let is_same = is_comparable && span.end <= uploaded.version && span.has_same_rows();
+        let stored = files(&span.base).filter(|file| !is_new(file));
+        current.extend(stored.filter(|file| is_same || hashes.contains(&file.blake3[..])).cloned());
     }
+    current
+}
+
+fn knows_deletes(local: &TabletRecord, base: &TabletRecord) -> bool {
+    base.deletes.iter().all(|delete| local.deletes.contains(delete))
+}
+
+fn is_earlier_state(base: &TabletRecord, local: &TabletRecord) -> bool {
+    (local.tablet_id, local.partition_id) == (base.tablet_id, base.partition_id) && base.version <= local.version
+}
+
+/// `accepts` limits the spans that may come from the base. Without it, only files with equal hashes are reused.
+fn plan_with(
+    mut local: TabletRecord,
+    base: TabletRecord,
+    rules: &Rules,
+    accepts: Option<impl Fn(&Span) -> bool>,
+) -> TabletRecord {
+    match_hashes(&mut local, &base, rules);
+    let Some(accepts) = accepts.filter(|_| is_earlier_state(&base, &local)) else { return local };
     let mut spans = spans(std::mem::take(&mut local.rowsets), base.rowsets);
     for span in &mut spans {
         // A replica keeps every DELETE that is newer than one of its files. Requiring a local file in the span therefore
@@ -116,7 +157,8 @@ pub fn plan(mut local: TabletRecord, base: TabletRecord, same_lineage: bool, rul
         span.from_base = span.end <= base.version
             && files(&span.local).any(is_new)
             && files(&span.base).all(|file| rules.is_usable(file))
-            && !span.has_aged(local.tablet_id, rules);
+            && !span.has_aged(local.tablet_id, rules)
+            && accepts(span);
     }
     if rules.round.is_some() {
         limit_files(&mut spans);

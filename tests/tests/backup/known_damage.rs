@@ -104,9 +104,13 @@ async fn what_a_prune_or_a_listing_has_found_stays_in_the_verdict_until_the_snap
     assert!(!db.protection().await?.get("Cause").contains("DAMAGED"));
 
     db.files("verification").iter().try_for_each(|results| std::fs::write(results, "rot"))?;
-    let rows = db.sql().query("SHOW SNAPSHOT ON d").await?;
-    let states = Vec::from_iter(rows.iter().map(|row| (row.get("Snapshot"), row.get("State"))));
-    assert_eq!(states, [("after_no_info", "OK"), ("(verification results)", "UNREADABLE")]);
+    let timestamp = db.sql().query("SHOW SNAPSHOT ON d").await?[0].get("Timestamp").to_owned();
+    let of_label = "WHERE SNAPSHOT = 'after_no_info'";
+    for filter in ["", of_label, &format!("{of_label} AND TIMESTAMP = '{timestamp}'"), "WHERE SNAPSHOT LIKE 'after%'"] {
+        let rows = db.sql().query(&format!("SHOW SNAPSHOT ON d {filter}")).await?;
+        let states = Vec::from_iter(rows.iter().map(|row| (row.get("Snapshot"), row.get("State"))));
+        assert_eq!(states, [("after_no_info", "OK"), ("(verification results)", "UNREADABLE")], "{filter}");
+    }
     db.check_all_restores().await
 }
 

@@ -34,6 +34,7 @@ mod rescue;
 mod restore_all;
 mod restore_options;
 mod restore_sources;
+mod resume;
 mod retention_promise;
 mod round_trip;
 mod runbooks;

@@ -133,9 +133,13 @@ impl Link {
     async fn back_up(&mut self) -> Result<Row> {
         let (name, label, repository) = (&self.request.database, &self.latest_label, &self.request.repository);
         let backup = format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}`");
-        self.source.start_backup(name, &backup, &[("type", "incremental")]).await?;
-        let show = client::show_backup(name, label);
-        self.source.follow(&show, "backup").await
+        let (show, mut best_bytes) = (client::show_backup(name, label), 0);
+        loop {
+            self.source.start_backup(name, &backup, &[("type", "incremental")]).await?;
+            if let Some(row) = self.source.follow_attempt(&show, "backup", &mut best_bytes).await? {
+                return Ok(row);
+            }
+        }
     }
 
     async fn restore(&mut self, standby: &Properties) -> Result<Row> {
@@ -152,8 +156,12 @@ impl Link {
         properties.insert(STANDBY_OWNER.to_owned(), get(standby, STANDBY_OWNER).to_owned());
         let restore =
             format!("RESTORE SNAPSHOT `{name}`.`{label}` FROM `{repository}`{}", database::clause(&properties));
-        self.target.start_job(name, &restore).await?;
-        let show = client::show_restore(name, label);
-        self.target.follow(&show, "restore").await
+        let (show, mut best_bytes) = (client::show_restore(name, label), 0);
+        loop {
+            self.target.start_job(name, &restore).await?;
+            if let Some(row) = self.target.follow_attempt(&show, "restore", &mut best_bytes).await? {
+                return Ok(row);
+            }
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::leased_bases::LeasedBases;
 use crate::job::action::{Fact, Task};
+use crate::job::limits;
 use crate::job_context::{JobContext, failures, gone, unexpected};
 use coffer_fe_meta::catalog::job::ManifestPart;
 use coffer_fe_meta::catalog::table::Table;
@@ -10,6 +11,7 @@ use coffer_proto::ids::{BackendId, TabletId};
 use coffer_proto::v1;
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
@@ -57,6 +59,7 @@ pub(super) async fn upload(
     let (repository, label, timestamp, pack_prefix) = runner.context.meta.view(find).ok_or_else(|| gone(job))?;
     let reuse = bases.get(runner).await?.map(|bases| bases.reuse(&task.tablets));
     let (storage, name) = runner.storage(task.key, repository, backend)?;
+    let step_bytes = runner.context.meta.view(|state| limits::step_bytes(state, job, |limits| limits.upload, now_ms()));
     let work = Work::Upload(v1::UploadSnapshot {
         job_id: job.0,
         storage: Some(storage),
@@ -65,7 +68,7 @@ pub(super) async fn upload(
         timestamp,
         part,
         tablet_ids: task.tablets.iter().map(|(tablet, _)| tablet.0).collect(),
-        pack_target_bytes: coffer_repo::plan::DEFAULT_TARGET_BYTES,
+        pack_target_bytes: step_bytes.unwrap_or(u64::MAX).min(coffer_repo::plan::DEFAULT_TARGET_BYTES),
         pack_prefix,
         reuse,
     });

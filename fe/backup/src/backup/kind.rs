@@ -1,10 +1,12 @@
 //! A backup as a kind of job.
 
+use super::continued::{self, Continued};
 use super::leased_bases::{self, LeasedBases};
 use super::{backend_tasks, repository_tasks, snapshot};
 use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::carried::Carried;
 use crate::job::cluster_status::Facts;
+use crate::job::pace::Extent;
 use crate::job::progress::JobProgress;
 use crate::job::retry_policy::is_transient;
 use crate::job::runtime_state::Memory;
@@ -22,6 +24,7 @@ const COMMITTED_FILES_PER_MS: u64 = 20;
 #[derive(Default)]
 pub(crate) struct BackingUp {
     bases: LeasedBases,
+    continued: Continued,
 }
 
 #[async_trait]
@@ -46,7 +49,10 @@ impl JobKind for BackingUp {
     async fn perform(&self, job: &JobContext, task: Task) -> Result<Fact> {
         match (task.key, task.backend) {
             (Key::Snapshot(backend), _) => backend_tasks::snapshot(job, backend, &task).await,
-            (Key::Upload(part), Some(backend)) => backend_tasks::upload(job, &self.bases, backend, part, &task).await,
+            (Key::Upload(part), Some(backend)) => {
+                self.continued.offer(job, backend, part, task.tablets.iter().map(|(id, _)| *id).collect()).await?;
+                backend_tasks::upload(job, &self.bases, backend, part, &task).await
+            }
             (Key::Unlink(_), _) => backend_tasks::unlink(job, &task).await,
             (Key::Meta, _) => {
                 // VERIFY and COPY take a `__meta_` object without a lease for a snapshot that has lost its info.
@@ -64,7 +70,9 @@ impl JobKind for BackingUp {
                 job.await_tasks(backend, &["snapshot", "upload", "unlink"]).await;
                 job.remove_files(backend).await
             }
-            (Key::Leftovers, _) => with_timeout(repository_tasks::remove_leftovers(job)).await.map(|()| Fact::Done),
+            (Key::Leftovers, _) => {
+                with_timeout(repository_tasks::remove_leftovers(job, &self.bases.lease)).await.map(|()| Fact::Done)
+            }
             _ => Err(foreign_task(&task)),
         }
     }
@@ -94,11 +102,16 @@ impl JobKind for BackingUp {
     }
 
     async fn renew_lease(&self, job: &JobContext) -> Result<()> {
-        with_timeout(self.bases.lease.write(job, None)).await
+        with_timeout(self.bases.lease.write(job, None)).await?;
+        with_timeout(continued::prolong_leases(job)).await.map(drop)
     }
 
     async fn release_lease(&self, job: &JobContext) {
-        self.bases.lease.release(job).await;
+        let is_saved = |state: &State| state.leftover(job.id)?.uploads()?.saved_bytes;
+        match job.context.meta.view(is_saved) {
+            Some(_) => job.context.shared.lease_attempts.record(job.id),
+            None => self.bases.lease.release(job).await,
+        }
     }
 
     fn moved_bytes(&self, id: JobId, state: &State, memory: &Memory) -> Option<u64> {
@@ -108,6 +121,16 @@ impl JobKind for BackingUp {
             part.done.as_ref().or(memory.uploaded.get(number)).map(|done| done.data_bytes)
         };
         Some(parts.iter().filter_map(done).sum())
+    }
+
+    fn extent(&self, id: JobId, state: &State, progress: &JobProgress) -> Option<Extent> {
+        let job = state.backups.get(&id)?;
+        let done = match &job.state {
+            BackupState::Uploading { .. } => job.new_bytes() + job.reused_bytes() + progress.moving,
+            BackupState::SaveMeta { .. } | BackupState::UploadInfo { .. } => job.bytes,
+            _ => return None,
+        };
+        Some(Extent { done: done.min(job.bytes), total: job.bytes })
     }
 
     fn transfer(&self, id: JobId, state: &State, progress: &JobProgress) -> Option<Transfer> {

@@ -13,12 +13,13 @@
 //! Partitions that are carried over from a base unchanged are neither linked nor uploaded.
 //!
 //! A leader crash loses only in-memory state. The next leader repeats the snapshot tasks, which find the existing
-//! links, and resumes the parts that are not recorded as done.
+//! links, and resumes the parts that are not recorded as done. If the job fails, its uploads stay for the next one (`continued`).
 
 mod backend_tasks;
 pub(crate) mod bases;
 pub mod boundaries;
 pub(crate) mod commit;
+mod continued;
 pub mod estimate;
 pub(crate) mod kind;
 pub(crate) mod label;

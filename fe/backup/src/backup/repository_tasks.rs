@@ -7,10 +7,12 @@ use super::{snapshot, tally};
 use crate::job::action::Key;
 use crate::job::lease;
 use crate::job_context::{JobContext, with_longer_timeout};
+use crate::job_lease::JobLease;
 use crate::repository::weakening::locks;
 use coffer_fe_cluster::protection::LOCK_RETENTION;
 use coffer_fe_meta::catalog::job::{BackupJob, Sweep};
-use coffer_repo::{PackPrefix, SnapshotId};
+use coffer_fe_meta::command::{Extension, JobChange};
+use coffer_repo::{PackPrefix, Repository, SnapshotId};
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
@@ -69,7 +71,28 @@ async fn write_info(job: &JobContext, record: &BackupJob, leased: &LeasedBases) 
     tally::announce(context, &repository, record, &tallied).boxed().await
 }
 
-pub(super) async fn remove_leftovers(job: &JobContext) -> Result<()> {
+/// Keeps the uploads of an interrupted job for the next one. Returns false if it has none that can be kept.
+async fn keep_uploads(job: &JobContext, repository: &Repository, own_lease: &JobLease) -> Result<bool> {
+    let lease_ms = job.context.config.repository_lease_s.get() * 1_000;
+    let wanted = job.context.meta.view(|state| {
+        let uploads = state.leftover(job.id).filter(|one| !one.is_discarded)?.uploads()?;
+        Some(lease::of_uploads(state, job.id, uploads, lease_ms))
+    });
+    let Some((name, lease)) = wanted.transpose()? else { return Ok(false) };
+    // A renewal that is still on its way would shorten the lease again.
+    own_lease.is_written().await;
+    let saved = match repository.keep_uploads(&name, &lease).await {
+        Err(error) if !error.kind().is_transient() => {
+            tracing::warn!(job = job.id.0, %error, "cannot keep the uploads of an interrupted backup");
+            None
+        }
+        saved => saved?,
+    };
+    let change = saved.map_or(JobChange::Discard, |bytes| JobChange::Saved { bytes });
+    job.context.propose(Extension::Job { job: job.id, change }).await.map(|_| saved.is_some())
+}
+
+pub(super) async fn remove_leftovers(job: &JobContext, own_lease: &JobLease) -> Result<()> {
     let record = record_of(job)?;
     let repository = match job.open(Key::Leftovers, record.repository).await {
         // Skip the cleanup if the repository was dropped. Otherwise return the error, as it may only be unmounted.
@@ -78,7 +101,15 @@ pub(super) async fn remove_leftovers(job: &JobContext) -> Result<()> {
     };
     let (id, meta) = (SnapshotId::new(&record.label, &record.timestamp)?, snapshot::meta(&record));
     let packs: PackPrefix = record.pack_prefix.parse()?;
-    let remover = job.context.meta.view(|state| lease::remover(state, job.clock.now_ms()));
+    if keep_uploads(job, &repository, own_lease).boxed().await? {
+        return Ok(());
+    }
+    let (remover, was_kept) =
+        job.context.meta.view(|state| (lease::remover(state, job.clock.now_ms()), state.were_uploads_kept(job.id)));
+    // Later jobs may use the packs, so they go only through the collector.
+    if was_kept && repository.discard_uploads(&id, packs, &remover).boxed().await? {
+        return Ok(());
+    }
     let remove = || async {
         if record.times.transfer_finished == 0 {
             repository.abandon(&id, &packs, &meta).await

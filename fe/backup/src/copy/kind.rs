@@ -6,6 +6,8 @@ use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::common::{WHOLE_JOB, plan_whole_job};
 use crate::job::lease::{self, LEASE_TIMEOUT};
+use crate::job::pace::Extent;
+use crate::job::progress::JobProgress;
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, with_timeout};
 use crate::job_kind::JobKind;
@@ -62,6 +64,11 @@ impl JobKind for Copying {
 
     async fn perform(&self, job: &JobContext, _: Task) -> Result<Fact> {
         self.attempt(job).boxed().await.map(|()| Fact::Done)
+    }
+
+    fn extent(&self, _: JobId, _: &State, _: &JobProgress) -> Option<Extent> {
+        let CopyProgress { bytes: done, total_bytes: total, .. } = *self.progress.borrow();
+        (total > 0).then_some(Extent { done, total })
     }
 
     /// The task takes the leases, once it knows the snapshots. A paused job has those of an earlier leader.

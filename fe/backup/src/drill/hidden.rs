@@ -20,8 +20,9 @@ use std::collections::BTreeMap;
 
 /// Restores one replica from the repository alone. Fails with `Corrupt` if the snapshot is at fault.
 pub(super) async fn restore(context: &Context, job: &VerifyJob, snapshot: SnapshotId, objects: &Objects) -> Result<()> {
-    let (name, repository, timeout) =
-        (database_of(job.id), context.repository(job.spec.repository)?, job.spec.timeout_s.to_string());
+    let (name, repository) = (database_of(job.id), context.repository(job.spec.repository)?);
+    // `job_timeout_s` may be shorter than a RESTORE accepts. The drill's own timeout then ends both.
+    let timeout = job.spec.timeout_s.max(crate::backup::submit::properties::MIN_TIMEOUT_S).to_string();
     let properties = [("force_download", "true"), ("replication_num", "1"), ("timeout", timeout.as_str())];
     let properties = Properties::from(properties.map(|(key, value)| (key.to_owned(), value.to_owned())));
     let request = RestoreRequest::internal(context, &repository, snapshot, &name, objects, &properties)?;

@@ -1,5 +1,6 @@
 //! A job's repository lease, and this frontend's attempts to take and release it. No I/O.
 
+use coffer_fe_meta::catalog::long_jobs::{KEEP_LEFTOVERS_MS, Uploads};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
@@ -13,10 +14,29 @@ use tokio::sync::watch;
 /// verification takes no lease, so that it never delays retention.
 pub(crate) fn name(state: &State, job: JobRef<'_>) -> Option<String> {
     match job {
-        JobRef::Backup(job) => Some(format!("backup-{}", job.pack_prefix)),
+        JobRef::Backup(job) => Some(backup_name(&job.pack_prefix)),
         JobRef::Restore(job) => Some(format!("restore-{}", unique(state, job.id, job.times.created))),
         JobRef::Verify(_) => None,
     }
+}
+
+pub(crate) fn backup_name(pack_prefix: &str) -> String {
+    format!("backup-{pack_prefix}")
+}
+
+/// The name and content of the lease that keeps an interrupted backup's uploads. It outlasts them by an ordinary lease.
+pub(crate) fn of_uploads(state: &State, job: JobId, uploads: &Uploads, lease_ms: u64) -> Result<(String, Lease)> {
+    let snapshot = SnapshotId::new(&uploads.label, &uploads.timestamp)?;
+    let (days, cluster) = (KEEP_LEFTOVERS_MS / 86_400_000, &state.cluster_id);
+    let lease = Lease {
+        holder: format!(
+            "interrupted backup job {job} of cluster {cluster}, which the next backup continues within {days} days"
+        ),
+        duration_ms: KEEP_LEFTOVERS_MS + lease_ms,
+        writes: Some(NewSnapshot { snapshot, pack_prefix: uploads.pack_prefix.parse()? }),
+        reads: Vec::new(),
+    };
+    Ok((backup_name(&uploads.pack_prefix), lease))
 }
 
 /// Identifies a job among those of all clusters. A rolled-back cluster may reuse job ids.
@@ -35,9 +55,13 @@ pub(crate) fn content(state: &State, job: JobRef<'_>, bases: &[SnapshotId], dura
     Ok(Lease { holder, duration_ms, writes, reads })
 }
 
-/// A `Remover` for DROP SNAPSHOT and PRUNE. It lists the leases of this cluster's ended jobs, which can be ignored.
+/// A `Remover` for DROP SNAPSHOT and PRUNE. It lists the leases of this cluster's ended jobs, which can be ignored
+/// unless they keep uploads for the next backup.
 pub fn remover(state: &State, now_ms: u64) -> Remover {
-    let jobs = state.jobs().filter(|job| !job.is_active()).filter_map(|job| name(state, job));
+    let keeps_uploads = |job: &JobRef<'_>| matches!(job, JobRef::Backup(_)) && state.needs_leftover(job.id());
+    let jobs = state.jobs().filter(|job| !job.is_active() && !keeps_uploads(job)).filter_map(|job| name(state, job));
+    let discarded = state.extensions().long_jobs.leftovers.iter().filter(|(job, _)| !state.needs_leftover(**job));
+    let jobs = jobs.chain(discarded.filter_map(|(_, one)| Some(backup_name(&one.uploads()?.pack_prefix))));
     let copies = state.extensions().copies.values().filter(|job| job.is_over());
     let copies = copies.flat_map(|job| coffer_repo::copy::Leases::names(&unique(state, job.id, job.created_ms)));
     Remover { now_ms, ended_leases: jobs.chain(copies).collect() }

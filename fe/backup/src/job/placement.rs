@@ -159,6 +159,12 @@ impl Placement {
             && overlaps.iter().all(|holders| holders.iter().any(|other| *other != task && counts(*other)))
     }
 
+    /// The tasks that copy `tablet` from the task `reader`. There are none unless that one is the first to restore it.
+    pub(crate) fn followers(&self, reader: u32, tablet: TabletId) -> impl Iterator<Item = u32> {
+        let holders = self.holders.get(&tablet).filter(|holders| holders.first() == Some(&reader));
+        holders.into_iter().flatten().skip(1).copied()
+    }
+
     /// The backend to copy `tablet` from: the backend of the first other task that restores it and passes `serves`.
     pub(crate) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
         let others = self.holders.get(&tablet)?.iter().filter(|other| **other != task);

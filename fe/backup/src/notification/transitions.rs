@@ -90,7 +90,7 @@ fn with_failure(state: &State) -> BTreeSet<DbId> {
     let mut failed = BTreeSet::new();
     for job in state.backups.values().filter(|job| !job.is_for_migration()) {
         match state.job_activity(JobRef::Backup(job)) {
-            Activity::Failed => drop(failed.insert(job.db)),
+            Activity::Failed if !state.summarize(JobRef::Backup(job)).is_continued => drop(failed.insert(job.db)),
             Activity::Finished => drop(failed.remove(&job.db)),
             _ => {}
         }
@@ -153,7 +153,7 @@ fn problems(findings: &[(Cause, &str)], jobs: Jobs, before: &Problems) -> Proble
                 is_in_doubt = true;
                 continue;
             }
-            Cause::Incomplete | Cause::Paused | Cause::Clock => continue,
+            Cause::Incomplete | Cause::Paused | Cause::Clock | Cause::Slow => continue,
         };
         now.entry(kind).or_insert_with(|| text.chars().take(MAX_EVENT_CHARS).collect());
     }

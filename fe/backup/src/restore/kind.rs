@@ -7,6 +7,7 @@ use crate::damage::remembered;
 use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::cluster_status::Facts;
 use crate::job::common;
+use crate::job::pace::Extent;
 use crate::job::progress::JobProgress;
 use crate::job::runtime_state::Memory;
 use crate::job_context::{JobContext, gone, with_timeout};
@@ -14,7 +15,7 @@ use crate::job_kind::{JobKind, Position, Transfer, foreign_task};
 use crate::job_lease::JobLease;
 use async_trait::async_trait;
 use coffer_fe_meta::catalog::job::RestoreState;
-use coffer_fe_meta::command::Command;
+use coffer_fe_meta::command::{Command, Extension, JobChange};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
 use coffer_stdx::error::Reason;
@@ -23,6 +24,8 @@ use std::sync::OnceLock;
 
 /// The task that assesses damage before the job fails.
 const ASSESS: Key = Key::Conclude;
+/// How long a job that has timed out stays the newest one, so that programs which poll SHOW RESTORE see how it ended.
+const CONTINUE_AFTER_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub(crate) struct Restoring {
@@ -57,6 +60,15 @@ impl JobKind for Restoring {
 
     fn plan(&self, id: JobId, state: &State, memory: &Memory, facts: &Facts) -> Option<Vec<Action>> {
         let mut actions = super::plan(state.restores.get(&id)?, memory, facts);
+        if matches!(actions[..], [Action::Propose(Command::JobCleaned { .. })]) && state.job_summary(id)?.is_continued {
+            let due_ms = super::on_leader_clock(state.restores[&id].times.finished, facts) + CONTINUE_AFTER_MS;
+            let continuation = Extension::Job { job: id, change: JobChange::Continue }.at(facts.now_ms);
+            return Some(vec![if facts.now_ms < due_ms {
+                Action::WakeAt(due_ms)
+            } else {
+                Action::Propose(continuation)
+            }]);
+        }
         if let [Action::Propose(Command::CancelJob { error, .. })] = &mut actions[..]
             && let Some(damage) = memory.fatal.as_ref().filter(|fatal| fatal.reason() == Some(Reason::SnapshotDamaged))
         {
@@ -132,6 +144,19 @@ impl JobKind for Restoring {
 
     fn moved_bytes(&self, id: JobId, state: &State, memory: &Memory) -> Option<u64> {
         is_downloading(id, state).then(|| memory.downloaded.values().sum())
+    }
+
+    fn extent(&self, id: JobId, state: &State, progress: &JobProgress) -> Option<Extent> {
+        let job = state.restores.get(&id)?;
+        let recorded = job.restored.values().map(|bytes| bytes.downloaded + bytes.peer_copied + bytes.reused).sum();
+        let done = match &job.state {
+            RestoreState::Downloading { done } => {
+                progress.downloaded.max(recorded) + progress.moving + self.downloads.early.bytes(done, progress)
+            }
+            RestoreState::Commit => job.bytes,
+            _ => return None,
+        };
+        Some(Extent { done: done.min(job.bytes), total: job.bytes })
     }
 
     fn transfer(&self, id: JobId, state: &State, _: &JobProgress) -> Option<Transfer> {

@@ -3,8 +3,8 @@
 //!
 //! PENDING -> SNAPSHOTING -> DOWNLOAD -> DOWNLOADING -> COMMIT -> COMMITTING -> FINISHED, or CANCELLED up to COMMIT.
 //!
-//! In DOWNLOADING, one replica of each new tablet downloads it into the job's directory and the others copy it. In
-//! COMMIT, backends move the tablets into place; the job claims them, but they are not yet readable. Meanwhile the data
+//! In DOWNLOADING, one replica of each new tablet downloads it into the job's directory and the others copy it
+//! (`early_copies`). In COMMIT, backends move the tablets into place; the job claims them, but they are not yet readable. Meanwhile the data
 //! being replaced accepts no commits, and its committed loads become visible. One log entry then switches the catalog
 //! (COMMITTING), so readers see either the old tables or the new ones, which are readable at once. The replaced tablets
 //! lose their claim and are dropped.
@@ -16,6 +16,7 @@
 //! repeats the tasks that are not recorded as done.
 
 mod damage;
+mod early_copies;
 pub(crate) mod kind;
 mod lost_backend;
 pub(crate) mod manifest_index;

@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::job::action::{Fact, Task};
 use crate::job::placement::PlacementCache;
 use crate::job_context::{JobContext, failures, gone, unexpected};
+use crate::restore::early_copies::EarlyCopies;
 use crate::restore::manifest_index::ManifestIndexes;
 use crate::restore::rebuild;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
@@ -16,6 +17,7 @@ use coffer_proto::v1::task_result::Output;
 use coffer_repo::SnapshotId;
 use coffer_stdx::{Error, Result};
 use coffer_table::schema::RestoreSchema;
+use futures::FutureExt;
 use std::collections::BTreeSet;
 
 /// A backend's result describes at most this many tablets. The leader would take any others for missing until the next full
@@ -26,6 +28,7 @@ const TABLETS_PER_ACTIVATION: usize = 2_000;
 #[derive(Default)]
 pub(crate) struct Downloads {
     pub(crate) placement: PlacementCache,
+    pub(super) early: EarlyCopies,
     contents: ManifestIndexes,
 }
 
@@ -42,6 +45,8 @@ impl Downloads {
         let state = runner.context.meta.view(State::clone);
         let record = state.restores.get(&job).ok_or_else(|| gone(job))?;
         let mut work = self.download_work(&runner.context, &state, record, part, task)?;
+        let placement = self.placement.of(record);
+        let following = self.early.follow(runner, &placement, part, work.clone());
         let open = runner.open(task.key, record.repository);
         let (snapshot, known) =
             (SnapshotId::new(&work.label, &work.timestamp)?, runner.context.state_of(record.repository));
@@ -53,7 +58,13 @@ impl Downloads {
         // A backend answers a repeated task id from its cache, so a repeated download needs a new id.
         let again = if record.repeats == 0 { String::new() } else { format!("/{}", record.repeats) };
         drop((state, index));
-        match runner.send(task.key, backend, format!("download/{job}/{part}{again}"), Work::Download(work)).await? {
+        let sending = runner.send(task.key, backend, format!("download/{job}/{part}{again}"), Work::Download(work));
+        let output = tokio::select! {
+            biased;
+            output = sending => output?,
+            never = following.boxed() => match never {},
+        };
+        match output {
             Some(Output::Downloaded(v1::Downloaded { sources: Some(bytes), .. })) => {
                 Ok(Fact::Restored(RestoredBytes {
                     downloaded: bytes.downloaded,
@@ -99,6 +110,15 @@ impl Downloads {
 
 pub(crate) async fn prepare(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
     let job = runner.id;
+    let mut allow = v1::AllowDownloads::default();
+    (allow.job_id, allow.earlier_job_ids) = runner.context.meta.view(|state| {
+        let earlier = state.job(job).into_iter().flat_map(|record| state.leftovers_for(record));
+        (job.0, earlier.map(|(id, _)| id.0).collect())
+    });
+    // This comes first, because it makes their downloads count as free space.
+    if !allow.earlier_job_ids.is_empty() {
+        runner.call_resume(backend, async |mut client| client.allow(allow).await).await?;
+    }
     // If sizes are unknown, request only the directories. Each download then checks for space itself.
     let share = |job: &RestoreJob| job.shares.iter().find(|(to, _)| *to == backend).map_or(0, |(_, bytes)| *bytes);
     let bytes = runner.context.meta.view(|state| state.restores.get(&job).map(share)).ok_or_else(|| gone(job))?;

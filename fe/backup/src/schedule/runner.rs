@@ -113,8 +113,8 @@ async fn copy(context: &Context, task: &Task) -> Result<()> {
 
 async fn verify(context: &Context, task: &Task, role: Role, now_ms: u64) -> Result<bool> {
     let next = |state: &State| {
-        let (one, timeout_s) = (Destination::find(state, &task.schedule, role)?, context.config.job_timeout_s.get());
-        rotation::next_turn_in(one.schedule, one.repository().ok()?.id, one.rotation(), now_ms, timeout_s)
+        let one = Destination::find(state, &task.schedule, role)?;
+        rotation::next_turn_of(one, now_ms, context.config.job_timeout_s.get())
     };
     let Some(spec) = context.meta.view(next) else { return Ok(false) };
     context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms }).await.map(|_| true)

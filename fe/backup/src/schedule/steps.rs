@@ -29,6 +29,9 @@ const DELAY_PER_DATABASE_MS: u64 = 500;
 const ARRIVAL_INTERVAL_MS: u64 = 5_000;
 /// How long retention waits at most for a running verification.
 const VERIFICATION_WAIT_MS: u64 = 300_000;
+/// How long after a backup's timeout its successor starts, and how long it waits at most for that job's cleanup.
+const CONTINUE_AFTER_MS: u64 = 15_000;
+const CLEANUP_WAIT_MS: u64 = 120_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Task {
@@ -85,7 +88,10 @@ fn start_runs(state: &State, plan: &mut Plan<'_, Task>) {
             continue;
         }
         for (database, target) in &schedule.targets {
-            if let Some(ticket) = target.ticket.filter(|_| !awaits_cleanup(state, target)) {
+            if let Some(ticket) = target
+                .ticket
+                .filter(|_| !awaits_cleanup(state, target) && !awaits_predecessor(state, schedule, target, plan))
+            {
                 queued.push((target.job, task(Step::Start { database: database.clone(), ticket })));
             }
         }
@@ -222,6 +228,20 @@ fn awaits_cleanup(state: &State, target: &Target) -> bool {
     job.is_some_and(JobRef::is_cleaning_repository)
 }
 
+/// Whether the run continues a job that has only just timed out. That job's cleanup tells how much of its work it has kept. It
+/// also stays the newest job for a moment, unless a statement asks for the run, so that programs which poll see how it ended.
+fn awaits_predecessor(state: &State, schedule: &Schedule, target: &Target, plan: &mut Plan<'_, Task>) -> bool {
+    let Some(job) = target.job.and_then(|job| state.job_summary(job)).filter(|job| job.is_continued) else {
+        return false;
+    };
+    let wait_ms = match state.job(job.id).is_some_and(JobRef::is_cleaned) {
+        false => CLEANUP_WAIT_MS,
+        true if target.ticket == Some(schedule.revision) => CONTINUE_AFTER_MS,
+        true => 0,
+    };
+    job.finished_ms <= plan.now_ms() && !plan.has_reached(job.finished_ms + wait_ms)
+}
+
 /// The active jobs of one schedule.
 #[derive(Debug, Default)]
 struct Slots {
@@ -237,7 +257,7 @@ impl Slots {
 }
 
 /// Whether `job` is a stalled scheduled backup that a run of `schedule` should replace. A run that needs the same
-/// repository or dead backend would stall too, and the uploaded data would be lost for nothing.
+/// repository or dead backend would stall too.
 pub(crate) fn gives_way(state: &State, job: JobRef<'_>, schedule: &Schedule) -> bool {
     schedule.spec.repository != job.repository()
         && state.stall(job.id()).is_some_and(|stall| !stall.awaits_backend)

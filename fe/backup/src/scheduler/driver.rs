@@ -19,9 +19,9 @@ use crate::job_kind::{JobKind, Position};
 use crate::job_lease::RETRY_AFTER;
 use coffer_fe_cluster::backends::Presence;
 use coffer_fe_cluster::timeouts::Timeouts;
-use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
+use coffer_fe_meta::catalog::job::{BackupState, JobError, RestoreState};
 use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause};
-use coffer_fe_meta::command::{Command, RestoreStep};
+use coffer_fe_meta::command::{Command, Extension, JobChange, RestoreStep};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -206,6 +206,7 @@ impl Driver {
         }
         self.began_ms = self.job.clock.now_ms();
         self.memory.repository_away();
+        *self.job.pace_meter() = Default::default();
         *self.job.stall_detector() = StallDetector::new(self.memory.timeouts.stall_ms, self.began_ms);
     }
 
@@ -227,11 +228,30 @@ impl Driver {
                 && let Command::CancelJob { error, now_ms, .. } = command
             {
                 tracing::warn!(job = id.0, kind = %error.kind, error = %error.message, "a job fails");
-                *command = state.cancellation(id, error.clone(), *now_ms);
+                *command = self
+                    .ending(state, error.clone(), facts)
+                    .unwrap_or_else(|| state.cancellation(id, error.clone(), *now_ms));
             }
             context.shared.board.publish(id, &self.memory, self.kind.moved_bytes(id, state, &self.memory));
             Some((actions, position))
         })
+    }
+
+    /// The command that ends a job at its timeout, which tells whether it was advancing. `None` after any other failure.
+    fn ending(&self, state: &State, error: JobError, facts: &Facts) -> Option<Command> {
+        let job = state.job_summary(self.job.id).filter(|_| state.rules >= feature_version::LONG_JOBS)?;
+        if self.memory.fatal.is_some() || error.kind != ErrorKind::Timeout.name() {
+            return None;
+        }
+        let progress = self.job.context.shared.board.job(job.id).unwrap_or_default();
+        let extent = self.kind.extent(job.id, state, &progress);
+        let pace = extent.map(|extent| self.job.pace_meter().overall(extent, facts.now_ms));
+        // A file that takes longer than the timeout may show no progress at all.
+        let is_working =
+            job.stall.is_none() && progress.tasks.values().any(|task| task.running && task.error.is_none());
+        let pace = pace.filter(|pace| is_working || pace.bytes_per_second > 0 || job.pace.is_some());
+        let change = JobChange::TimedOut { timeout_s: job.timeout_s, error, pace };
+        Some(Extension::Job { job: job.id, change }.at(facts.now_ms))
     }
 
     fn facts(&self) -> Facts {
@@ -287,7 +307,7 @@ impl Driver {
                 Action::Propose(command) => {
                     proposed = true;
                     log_command(self.job.id, &command);
-                    let cleaned = matches!(command, Command::JobCleaned { .. });
+                    let cleaned = ends_cleanup(&command);
                     if cleaned || finishes(&command) {
                         self.kind.release_lease(&self.job).await;
                     }
@@ -359,6 +379,13 @@ impl Driver {
             Some(error) => self.job.stall_detector().failed(error, now_ms),
             None => self.job.stall_detector().succeeded(key, now_ms),
         }
+    }
+}
+
+fn ends_cleanup(command: &Command) -> bool {
+    match command {
+        Command::Resilience { change, .. } => matches!(**change, Extension::Job { change: JobChange::Continue, .. }),
+        command => matches!(command, Command::JobCleaned { .. }),
     }
 }
 

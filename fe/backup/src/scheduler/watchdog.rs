@@ -1,20 +1,21 @@
-//! Records in the metadata when a job stalls, and when it makes progress again.
+//! Records in the metadata how fast a job advances, when it stalls, and when it makes progress again.
 
 use crate::context::Context;
 use crate::job::action::Key;
 use crate::job::common::{TASKS_PER_BACKEND, WHOLE_JOB};
 use crate::job::lease::is_active;
+use crate::job::limits::lowest_rate;
 use crate::job::progress::{JobProgress, ProgressBoard, TaskProgress};
 use crate::job::stall::{Surroundings, Verdict};
 use crate::job_context::JobContext;
 use crate::job_kind::{JobKind, Transfer};
 use coffer_fe_cluster::backends::Backends;
-use coffer_fe_cluster::{protection, rate_hours};
+use coffer_fe_cluster::protection;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::job_condition::{ConditionChange, Stall};
-use coffer_fe_meta::catalog::rate::RateLimits;
-use coffer_fe_meta::command::Command;
+use coffer_fe_meta::catalog::long_jobs::Pace;
+use coffer_fe_meta::command::{Command, Extension, JobChange};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -36,6 +37,11 @@ pub(super) async fn run(kind: Arc<dyn JobKind>, runner: JobContext) {
     let job = runner.id;
     while runner.context.meta.view(|state| is_active(state, job)) {
         tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(pace) = runner.context.meta.view(|state| next_pace(&*kind, &runner, state))
+            && let Err(error) = runner.context.propose(Extension::Job { job, change: JobChange::Pace(pace) }).await
+        {
+            tracing::debug!(job = job.0, %error, "cannot record a job's pace");
+        }
         let Some(change) = runner.context.meta.view(|state| next_change(&*kind, &runner, state)) else { continue };
         match &change {
             ConditionChange::Stall(stall) => tracing::warn!(job = job.0, error = stall.error.message, "job stalled"),
@@ -45,6 +51,15 @@ pub(super) async fn run(kind: Arc<dyn JobKind>, runner: JobContext) {
             tracing::debug!(job = job.0, %error, "cannot record a job's condition");
         }
     }
+}
+
+fn next_pace(kind: &dyn JobKind, runner: &JobContext, state: &State) -> Option<Pace> {
+    let id = runner.id;
+    if state.rules < feature_version::LONG_JOBS || !is_active(state, id) || state.holding_pause(id).is_some() {
+        return None;
+    }
+    let extent = kind.extent(id, state, &runner.context.shared.board.job(id)?)?;
+    runner.pace_meter().observe(extent, runner.clock.now_ms())
 }
 
 fn next_change(kind: &dyn JobKind, runner: &JobContext, state: &State) -> Option<ConditionChange> {
@@ -136,18 +151,10 @@ fn surroundings(
     let lag = |rate| unreported.saturating_mul(sharing * 1_000) / rate;
     Some(Surroundings {
         fault: None,
-        report_lag_ms: lowest_rate(state, repository, transfer.limit).map_or(0, lag).saturating_add(transfer.silent_ms),
+        report_lag_ms: lowest_rate(state, repository, transfer.limit, now_ms())
+            .map_or(0, lag)
+            .saturating_add(transfer.silent_ms),
         is_queued: is_queued(&context.shared.board, state, job, progress),
         is_unmetered: running().any(|(key, _)| is_unmetered(key)),
     })
-}
-
-/// The lowest limit of the repository and its brokers in one direction; `None` if there is none.
-fn lowest_rate(state: &State, repository: &Repository, direction: fn(RateLimits) -> u64) -> Option<u64> {
-    let brokers = match &repository.access {
-        Access::Broker(name) => state.brokers.get(name),
-        Access::S3 | Access::Hdfs | Access::Local => None,
-    };
-    let of_brokers = brokers.into_iter().flat_map(|group| group.limits.values().copied());
-    of_brokers.chain(rate_hours::limits_at(repository, now_ms())).map(direction).filter(|rate| *rate > 0).min()
 }

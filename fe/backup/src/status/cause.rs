@@ -33,6 +33,8 @@ pub enum Cause {
     SetAside,
     /// The passes of a standby have stopped or are slow.
     StandbyBehind,
+    /// A pass of the scheduled verification takes longer than `verify_every`.
+    Slow,
 }
 
 impl Cause {
@@ -57,6 +59,7 @@ impl Cause {
             Cause::Unavailable,
             Cause::SetAside,
             Cause::StandbyBehind,
+            Cause::Slow,
         ])
     }
 
@@ -77,6 +80,7 @@ impl Cause {
             Cause::Unavailable => "UNAVAILABLE",
             Cause::SetAside => "SET_ASIDE",
             Cause::StandbyBehind => "STANDBY_BEHIND",
+            Cause::Slow => "SLOW",
         }
     }
 }

@@ -9,7 +9,7 @@ use super::cause::Cause;
 use super::clock::{clock_steps, misdated_backup};
 use super::copies::CopyStatus;
 use super::unreadable::Unreadable;
-use super::{archive, copies, drills, global, lateness, lost, migration, runs, set_aside};
+use super::{archive, copies, drills, global, lateness, lost, migration, pace, runs, set_aside};
 use crate::damage::InRepository;
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
@@ -23,7 +23,7 @@ use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::job_summary::{JobSummary, Kind};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::time;
-use coffer_proto::ids::{PartitionId, RepositoryId};
+use coffer_proto::ids::{JobId, PartitionId, RepositoryId};
 use coffer_repo::Listed;
 use coffer_repo::view::KnownDamage;
 use std::cmp::Reverse;
@@ -207,6 +207,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         }
         Some(newest) => {
             findings.extend(integrity(newest));
+            findings.extend(schedules(state, database).flat_map(|schedule| pace::slow_passes(state, schedule)));
             findings.extend(other_damage(state, database, Some(newest), recorded));
             tables_left_out = missing_tables(state, database, &gone, &mut findings);
             // A failure of the whole run is reported once, for the database.
@@ -232,11 +233,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         findings.retain(|finding| !matches!(finding.cause, Some(Cause::Unprotected | Cause::Overdue)));
     }
     let mildest = if newest.is_some() { Status::Ok } else { Status::Empty };
-    findings.extend(
-        migration::findings(state, database, now_ms)
-            .into_iter()
-            .map(|one| Finding { status: one.status.min(mildest), ..one }),
-    );
+    findings.extend(work_in_progress(state, database, mildest, now_ms));
     findings.sort();
     let is_copy_gone = copies(state, database).iter().any(|copy| gone.contains(copy));
     let statuses = schedules(state, database).filter_map(|one| copies::status(state, one, database.id, now_ms));
@@ -258,6 +255,15 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         has_moved,
         has_wrong_rows: state.found_wrong_rows(database.id),
     }
+}
+
+/// Findings on a database's migration, and on the running jobs that protect it. None is better than `mildest`.
+fn work_in_progress(state: &State, database: &Database, mildest: Status, now_ms: u64) -> Vec<Finding> {
+    let migration = migration::findings(state, database, now_ms).into_iter();
+    let running = protecting(state, database, state.extensions().long_jobs.paces.keys());
+    let notes = running.filter_map(|job| pace::progress(state, &job, &subject(&job)));
+    let migration = migration.map(|one| Finding { status: one.status.min(mildest), ..one });
+    migration.chain(notes.map(|text| Finding::note(mildest, text))).collect()
 }
 
 /// The problems that show without reading a repository.
@@ -291,7 +297,8 @@ fn failed_verifications(state: &State, database: &Database) -> Vec<Finding> {
 
 fn failed_recovery(state: &State, database: &Database) -> Option<Finding> {
     let job = state.restores.values().rfind(|job| job.db == database.id)?;
-    (job.state == RestoreState::Cancelled && job.properties.contains_key(RECOVERS_CLUSTER)).then(|| {
+    let has_failed = job.state == RestoreState::Cancelled && !state.job_summary(job.id)?.is_continued;
+    (has_failed && job.properties.contains_key(RECOVERS_CLUSTER)).then(|| {
         let text = format!("RESTORE ALL DATABASES failed to restore it from {}; see SHOW RESTORE", job.label);
         Finding::new(Status::Warning, Cause::Failing, text)
     })
@@ -346,13 +353,22 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
 /// The stalled or paused jobs that protect a database: its backup, and its schedules' copies, verifications and drills.
 /// A restore counts too, because no backup can start beside it.
 pub(crate) fn halted_jobs<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = JobSummary<'a>> {
+    protecting(state, database, state.job_conditions.keys())
+}
+
+/// Those of the `jobs` that are active and protect a database.
+fn protecting<'a>(
+    state: &'a State,
+    database: &'a Database,
+    jobs: impl Iterator<Item = &'a JobId>,
+) -> impl Iterator<Item = JobSummary<'a>> {
     let Extensions { schedule_copies, drills, .. } = state.extensions();
     let is_copying = move |job| {
         let mut all = schedule_copies.values();
         all.any(|copies| copies.job == Some(job) && copies.behind_since(database.id).is_some())
     };
-    let halted = state.job_conditions.keys().filter_map(|job| state.job_summary(*job)).filter(|job| job.is_active);
-    halted.filter(move |job| match job.kind {
+    let active = jobs.filter_map(|job| state.job_summary(*job)).filter(|job| job.is_active);
+    active.filter(move |job| match job.kind {
         Kind::Copy => is_copying(job.id),
         Kind::Verify => schedules(state, database).any(|one| job.schedule == Some(&one.spec.name)),
         Kind::Drill => job.schedule.is_some() && drills.get(&job.id).is_some_and(|drill| drill.db == Some(database.id)),
@@ -360,12 +376,16 @@ pub(crate) fn halted_jobs<'a>(state: &'a State, database: &'a Database) -> impl 
     })
 }
 
-fn halt(job: &JobSummary<'_>) -> Option<Finding> {
-    let subject = match job.kind {
+fn subject(job: &JobSummary<'_>) -> String {
+    match job.kind {
         Kind::Backup => format!("Backup {}", job.label),
         Kind::Restore => format!("Restore {}", job.label),
         kind => format!("The scheduled {} (job {})", kind.name(), job.id),
-    };
+    }
+}
+
+fn halt(job: &JobSummary<'_>) -> Option<Finding> {
+    let subject = subject(job);
     if let Some(stall) = job.stall {
         let text = format!("{subject} is stalled since {} UTC: {}", time(stall.since_ms), stall.error.message);
         // `copy_problem` reports a copy's stall together with its lag.
@@ -399,7 +419,7 @@ fn failures(state: &State, database: &Database) -> Vec<Finding> {
             found.push(Finding::new(Status::Ok, Cause::Paused, format!("Schedule {name} is paused")));
         }
     }
-    // A backup that merely gave way to a restore says nothing about the attempt before it.
+    // A backup that merely gave way to a restore or to its successor says nothing about the attempt before it.
     let ended = state
         .backups
         .values()

@@ -39,7 +39,9 @@ pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     // Ids grow, so the newest job comes last.
     let gave_way_to_restore =
         |job: JobRef<'_>| state.job_activity(job) == Activity::Yielded && state.stall(job.id()).is_none();
-    for job in state.jobs().filter(|job| !job.is_active() && !gave_way_to_restore(*job)) {
+    let has_outcome =
+        |job: &JobRef<'_>| !job.is_active() && !gave_way_to_restore(*job) && !state.summarize(*job).is_continued;
+    for job in state.jobs().filter(has_outcome) {
         let Some(db) = job.database() else { continue };
         let last = last.entry(db).or_default();
         match job {

@@ -15,6 +15,7 @@ mod locks;
 mod lost;
 pub mod migration;
 mod newest;
+pub mod pace;
 pub mod runs;
 mod set_aside;
 pub(crate) mod unreadable;

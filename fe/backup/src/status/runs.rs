@@ -52,10 +52,12 @@ pub(super) fn failure(state: &State, schedule: &Schedule, database: &str) -> Opt
     Some(RunProblem { at_ms: error.at_ms, cause: cause.unwrap_or(Cause::Failing), message: error.message.clone() })
 }
 
-/// Why a backup did not finish. `None` if it finished, is active, or gave way to a restore while it made progress.
+/// Why a backup did not finish. `None` if it finished, is active, or was advancing when it gave way to a restore or
+/// to its successor.
 pub(super) fn cause_of_end(state: &State, job: &BackupJob) -> Option<Cause> {
     let kind = job.error.as_ref()?.kind.as_str();
     match state.job_activity(JobRef::Backup(job)) {
+        _ if state.summarize(JobRef::Backup(job)).is_continued => None,
         Activity::Yielded => state.stall(job.id).map(|_| Cause::Stalled),
         Activity::Cancelled => Some(Cause::Cancelled),
         _ if [ErrorKind::NoSpace.name(), ErrorKind::Denied.name()].contains(&kind) => Some(Cause::Unwritable),

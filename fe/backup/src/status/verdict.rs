@@ -90,6 +90,7 @@ fn of_cause(cause: Cause) -> (Verdict, &'static str) {
         Cause::Incomplete => (Check, "take the backup that is missing"),
         Cause::Paused => (Check, "resume it when the reason for the pause is gone"),
         Cause::StandbyBehind => (Check, "start cofferctl migrate --follow, or remove the cause that it prints"),
+        Cause::Slow => (Check, "raise verify_every with ALTER BACKUP SCHEDULE, or give the repository more bandwidth"),
         Cause::Clock => (Check, "check the time on every frontend"),
     }
 }

@@ -4,6 +4,8 @@ use super::planner;
 use super::tasks::Verifying;
 use crate::job::action::{Action, Fact, Key, Task};
 use crate::job::cluster_status::Facts;
+use crate::job::pace::Extent;
+use crate::job::progress::JobProgress;
 use crate::job::runtime_state::Memory;
 use crate::job_context::JobContext;
 use crate::job_kind::{JobKind, Position, foreign_task};
@@ -11,6 +13,7 @@ use async_trait::async_trait;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
 use coffer_stdx::Result;
+use std::sync::atomic::Ordering;
 
 #[async_trait]
 impl JobKind for Verifying {
@@ -27,6 +30,13 @@ impl JobKind for Verifying {
 
     fn plan(&self, id: JobId, state: &State, memory: &Memory, facts: &Facts) -> Option<Vec<Action>> {
         Some(planner::plan(state.verifications.get(&id)?, memory, facts))
+    }
+
+    fn extent(&self, id: JobId, state: &State, progress: &JobProgress) -> Option<Extent> {
+        let at = state.verifications.get(&id)?.checkpoint.as_ref()?;
+        let total = self.selected_bytes.load(Ordering::Relaxed);
+        (total > 0)
+            .then(|| Extent { done: at.checked_bytes.max(progress.downloaded + progress.moving).min(total), total })
     }
 
     async fn perform(&self, job: &JobContext, task: Task) -> Result<Fact> {

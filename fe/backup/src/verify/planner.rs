@@ -5,7 +5,7 @@ use crate::job::cluster_status::Facts;
 use crate::job::common::{self, Allowance, TASKS_PER_BACKEND};
 use crate::job::runtime_state::{Memory, Readiness};
 use crate::job::verify_state::Listing;
-use coffer_fe_meta::catalog::verify::{Checkpoint, VerifyJob};
+use coffer_fe_meta::catalog::verify::{Checkpoint, VerifyJob, VerifyState};
 use coffer_fe_meta::command::{Command, VerifyChange};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
@@ -22,6 +22,15 @@ pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if let Some(result) = memory.verifying.result.as_ref().filter(|_| memory.fatal.is_none()) {
         return propose(VerifyChange::Finish { job: job.id, result: result.clone() });
     }
+    // The next job of a schedule continues from the last checkpoint.
+    if let Some(listing) = &memory.verifying.listing
+        && memory.fatal.is_none()
+        && facts.now_ms >= facts.deadline(job.spec.timeout_s)
+        && job.schedule().is_some()
+        && let Some(checkpoint) = checkpoint(job, listing, memory, 0)
+    {
+        return propose(VerifyChange::Checkpoint { job: job.id, checkpoint });
+    }
     let allowance = Allowance { job: job.id, timeout_s: job.spec.timeout_s, used_ms: job.used_ms };
     let mut actions = match common::supervise(allowance, || format!("verify job {}", job.id), memory, facts) {
         ControlFlow::Break(proposal) => return proposal,
@@ -33,7 +42,7 @@ pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         common::start(memory, facts, here(Key::Inventory(from)), &mut actions);
         return actions;
     };
-    if let Some(checkpoint) = checkpoint(job, listing, memory) {
+    if let Some(checkpoint) = checkpoint(job, listing, memory, CHECKPOINT_BYTES.max(listing.total_bytes / 100)) {
         return propose(VerifyChange::Checkpoint { job: job.id, checkpoint });
     }
     if memory.verifying.checked.len() < listing.batches.len() {
@@ -44,17 +53,26 @@ pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     actions
 }
 
-fn checkpoint(job: &VerifyJob, listing: &Listing, memory: &Memory) -> Option<Checkpoint> {
+/// The checkpoint to write, if `min_bytes` have been checked since the last one.
+fn checkpoint(job: &VerifyJob, listing: &Listing, memory: &Memory, min_bytes: u64) -> Option<Checkpoint> {
     let Some(known) = &job.checkpoint else {
         let (total_bytes, committed_ms) = (listing.total_bytes, listing.committed_ms);
         return Some(Checkpoint { total_bytes, committed_ms, ..Checkpoint::default() });
     };
+    if job.state == VerifyState::Pending {
+        // It continues another job, and has a narrower share.
+        return Some(Checkpoint {
+            checked_bytes: listing.skipped_bytes,
+            total_bytes: listing.total_bytes,
+            ..known.clone()
+        });
+    }
     let verifying = &memory.verifying;
     let leading = (0..).zip(&listing.batches).take_while(|(number, _)| verifying.checked.contains(number));
     let (last, bytes) = leading.fold((None, 0), |(_, bytes), (_, batch)| (Some(batch.last), bytes + batch.bytes));
     let (position, checked_bytes) = (last?.checked_add(1)?, listing.skipped_bytes + bytes);
     let is_due = position > known.position
-        && checked_bytes.saturating_sub(known.checked_bytes) >= CHECKPOINT_BYTES.max(listing.total_bytes / 100)
+        && checked_bytes.saturating_sub(known.checked_bytes) >= min_bytes
         && known.suspects.len() + verifying.suspects.len() <= MAX_RECORDED_SUSPECTS;
     is_due.then(|| Checkpoint {
         position,

@@ -3,9 +3,9 @@
 use crate::copy::backends::Route;
 use crate::damage::{remembered, result};
 use crate::job::action::{Fact, Key};
-use crate::job::batches;
 use crate::job::common::TASKS_PER_BACKEND;
 use crate::job::verify_state::{Batch, Listing};
+use crate::job::{batches, limits};
 use crate::job_context::{JobContext, gone, unexpected};
 use crate::repository::wrong_rows;
 use crate::schedule::ownership;
@@ -20,11 +20,13 @@ use coffer_proto::v1::task_result::Output;
 use coffer_proto::v1::{self, PackCheck};
 use coffer_repo::PackId;
 use coffer_repo::verify::{Conclusion, DatabaseRead, Examiner, Inventory, PackContents, PackDamage, Stamp, Verified};
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
 
 /// Maximum concurrent tasks that diagnose or repair the packs that failed their check.
@@ -36,6 +38,8 @@ const MAX_NAMED_BACKENDS: usize = 10;
 #[derive(Default)]
 pub(crate) struct Verifying {
     inventory: Mutex<Arc<Inventory>>,
+    /// The size of the job's share, once it is listed.
+    pub(super) selected_bytes: AtomicU64,
     batches: Mutex<Vec<Vec<PackContents>>>,
     suspects: Mutex<BTreeSet<PackId>>,
     repaired: Mutex<BTreeSet<PackId>>,
@@ -50,13 +54,21 @@ impl Verifying {
             Some(schedule) => {
                 let state = runner.context.meta.view(State::clone);
                 let inherited = ownership::in_repository(&state, schedule, job.spec.repository);
-                repository
-                    .inventory_of_schedule(&request::of(&job.spec), from, completed_pass(&job), &inherited)
-                    .await?
+                let max_added =
+                    state.slow_pass(schedule, job.spec.repository).map_or(u64::MAX, |slow| slow.max_added_bytes);
+                let request = request::of(&job.spec);
+                repository.inventory_of_schedule(&request, from, completed_pass(&job), &inherited, max_added).await?
             }
             None => repository.inventory(&request::of(&job.spec), from).await?,
         };
-        let wanted = all_backends(runner).len() * TASKS_PER_BACKEND;
+        let (bytes, checked) = (inventory.selected_bytes, inventory.skipped_bytes);
+        tracing::info!(job = job.id.0, repository = job.repository_name, share = ?job.spec.share, bytes, checked, "packs to verify");
+        self.selected_bytes.store(inventory.selected_bytes, Ordering::Relaxed);
+        // A checkpoint passes only whole batches, so they must be small enough to end before the timeout.
+        let step =
+            runner.context.meta.view(|state| limits::step_bytes(state, job.id, |limits| limits.download, now_ms()));
+        let steps = step.map_or(0, |bytes| inventory.selected_bytes / bytes) as usize;
+        let wanted = steps.max(all_backends(runner).len() * TASKS_PER_BACKEND);
         let packs = std::mem::take(&mut inventory.packs);
         let split = batches::split(packs, wanted, |pack| (pack.contents.bytes, pack.contents.blobs.len()));
         let batches = split.iter().map(|packs| Batch {

@@ -16,9 +16,10 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, JobId, TabletId};
 use coffer_proto::v1;
+use coffer_proto::v1::resume_client::ResumeClient;
 use coffer_proto::v1::task::Work;
 use coffer_stdx::shutdown::Shutdown;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -135,10 +136,28 @@ async fn sweep_after(meta: &Meta, job: JobId) {
     }
 }
 
+impl Backends {
+    /// Removes the files of an ended job on a backend, except the work that a later job can continue.
+    pub async fn release_job(&self, meta: &Meta, backend: BackendId, job: JobId) -> Result<()> {
+        if let Some(found) =
+            meta.view(|state| state.backends.get(&backend).filter(|_| state.needs_leftover(job)).cloned())
+        {
+            let mut request = v1::SuspendJob::default();
+            request.job_id = job.0;
+            match self.call(&found, async |channel| ResumeClient::new(channel).suspend(request).await).await {
+                // A backend of release 0.4.0 keeps nothing.
+                Err(error) if error.kind() == ErrorKind::NotSupported => {}
+                suspended => return suspended.map(drop),
+            }
+        }
+        let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
+        self.run(backend, format!("release/{job}/{}", self.unique()), work).await.map(drop)
+    }
+}
+
 async fn release_one(meta: &Meta, backends: &Backends, backend: BackendId, job: JobId) {
-    let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
-    match with_timeout(backends.run(backend, format!("release/{job}/{}", backends.unique()), work)).await {
-        Ok(_) => {
+    match with_timeout(backends.release_job(meta, backend, job)).await {
+        Ok(()) => {
             tracing::info!(%backend, job = job.0, "released the files of an ended job");
             sweep_after(meta, job).await;
         }

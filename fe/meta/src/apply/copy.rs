@@ -1,7 +1,7 @@
 //! COPY jobs, and what schedules with `copy_to` know about their second repository.
 
 use super::job::unknown;
-use super::{archive_copy, backup_log, job_condition, notification};
+use super::{archive_copy, backup_log, job_condition, notification, successors};
 use crate::catalog::backup_log::{Entry, kind, outcome};
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO, CopyJob, CopySpec, GLOBAL_DB, ScheduleCopies};
 use crate::catalog::job::JobError;
@@ -38,13 +38,14 @@ pub(super) fn create(state: &mut State, spec: &CopySpec, now_ms: u64) -> Result<
         }
     }
     let id = JobId(state.take_id());
+    let mut earlier = None;
     if let Some(copies) = spec.schedule.as_ref().and_then(|id| state.resilience.schedule_copies.get_mut(id)) {
-        (copies.job, copies.has_news) = (Some(id), false);
+        (earlier, copies.has_news) = (copies.job.replace(id), false);
     }
     let schedule_name = spec.schedule.as_ref().and_then(|id| Some(state.schedules.get(id)?.spec.name.clone()));
     let job = CopyJob {
         id,
-        spec: spec.clone(),
+        spec: CopySpec { timeout_s: successors::timeout_after(state, earlier, spec.timeout_s), ..spec.clone() },
         source_name,
         target_name,
         schedule_name,
@@ -76,7 +77,11 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
         notification::after_job_step(state, id);
     }
     backup_log::after_job_step(state, id);
-    if let Some(schedule) = &job.spec.schedule {
+    if let Some(schedule) =
+        job.spec.schedule.as_ref().filter(|_| state.job_summary(id).is_some_and(|job| job.is_continued))
+    {
+        state.resilience.schedule_copies.get_mut(schedule).into_iter().for_each(|copies| copies.has_news = true);
+    } else if let Some(schedule) = &job.spec.schedule {
         log_copies(state, schedule, &job, end);
         archive_copy::forget_ended(state, schedule);
         record_outcome(state, schedule, &job, end, &tried.into_iter().flatten().collect());
@@ -85,6 +90,7 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
     let old: Vec<JobId> =
         state.resilience.copies.values().rev().filter(alike).skip(MAX_ENDED_COPIES).map(|old| old.id).collect();
     state.resilience.copies.retain(|other, _| *other == id || !old.contains(other));
+    state.job_conditions.retain(|other, _| *other == id || !old.contains(other));
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, job, journal,
-    lost_tablets, mirror, recover, recycled_rows, restore, set_aside,
+    lost_tablets, mirror, recover, recycled_rows, restore, set_aside, successors,
 };
 use crate::catalog::history::retention_ms;
 use crate::catalog::migration::FOR_MIGRATION;
@@ -42,6 +42,7 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
         Extension::SetAside(change) => set_aside::change(state, change)?,
         Extension::Migration(change) => return migration(state, change),
         Extension::Lost(change) => return lost(state, change, now_ms),
+        Extension::Job { job, change } => return successors::change(state, *job, change, now_ms),
     }
     Ok(Outcome::Done)
 }

@@ -281,6 +281,7 @@ pub(super) fn cleaned(state: &mut State, id: JobId) -> Result<Outcome> {
         }
         JobMut::Verify(_) => {}
     }
+    super::leftovers::after_cleanup(state, id);
     state.resilience.lost.rebuilds.set(id, None);
     state.resilience.migrations.passes.set(id, None);
     let Some(db) = db else { return Ok(Outcome::Done) };

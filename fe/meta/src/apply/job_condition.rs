@@ -89,18 +89,21 @@ pub(super) fn check_may_advance(state: &State, id: JobId) -> Result<()> {
     }
 }
 
-/// Call after a job changed state. A step is progress, and an ended job is not paused.
+/// Call after a job changed state. A step is progress and ends a transfer, and an ended job is not paused.
 pub(super) fn after_step(state: &mut State, id: JobId) {
-    match state.pause(id).copied().filter(|_| state.job_summary(id).is_some_and(|job| job.is_active)) {
-        Some(pause) => state.job_conditions.insert(id, JobCondition { pause: Some(pause), ..JobCondition::default() }),
-        None => state.job_conditions.remove(&id),
-    };
+    let is_active = state.job_summary(id).is_some_and(|job| job.is_active);
+    let old = state.job_conditions.remove(&id).unwrap_or_default();
+    let new = JobCondition { stall: None, pause: old.pause.filter(|_| is_active), ..old };
+    state.job_conditions.set(id, Some(new).filter(|new| *new != JobCondition::default()));
+    state.resilience.long_jobs.paces.remove(&id);
 }
 
 /// Cancels a scheduled backup in favour of the job `successor`, and queues its run again unless its schedule is paused.
 /// Only a stall counts as an error of the schedule.
 pub(super) fn give_way(state: &mut State, id: JobId, successor: JobId, now_ms: u64) {
     let stall = state.stall(id).cloned();
+    super::leftovers::before_cancel(state, id, None, now_ms);
+    state.resilience.long_jobs.paces.remove(&id);
     let Some(job) = state.backups.get_mut(&id) else { return };
     let mut sequel = "its schedule is paused or dropped";
     if let Some(schedule) = job.schedule.as_ref().and_then(|run| state.schedules.get_mut(&run.id))
@@ -120,7 +123,7 @@ pub(super) fn give_way(state: &mut State, id: JobId, successor: JobId, now_ms: u
     let message = format!("the scheduled backup gave way to job {successor}; {sequel}{cause}");
     job.error = Some(JobError { kind: ErrorKind::Cancelled.name().to_owned(), message });
     (job.state, job.times.finished) = (BackupState::Cancelled, now_ms);
-    state.job_conditions.insert(id, JobCondition { stall, pause: None, yielded: true });
+    state.job_conditions.insert(id, JobCondition { stall, yielded: true, ..JobCondition::default() });
     super::backup_log::after_job_step(state, id);
 }
 

@@ -28,6 +28,7 @@ mod global;
 mod job;
 mod job_condition;
 mod journal;
+mod leftovers;
 mod legacy;
 mod lost_tablets;
 mod mirror;
@@ -43,7 +44,9 @@ mod restore;
 mod schedule;
 mod schedule_move;
 mod set_aside;
+mod slow_pass;
 mod standby;
+mod successors;
 mod transaction;
 mod verify;
 mod view;
@@ -51,7 +54,7 @@ mod write;
 mod write_guard;
 
 use crate::catalog::history::Author;
-use crate::catalog::job::BackupState;
+use crate::catalog::job::{BackupState, RestoreState};
 use crate::command::{Command, Counts, Outcome, RestoreStep};
 use crate::definition::Definition;
 use crate::error::Result;
@@ -187,6 +190,9 @@ fn use_rules(state: &mut State, rules: u32) -> Outcome {
 }
 
 fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobError, now_ms: u64) -> Result<Outcome> {
+    if state.restores.get(&job).is_none_or(|restore| restore.state != RestoreState::Committing) {
+        leftovers::before_cancel(state, job, Some(error), now_ms);
+    }
     let outcome = job::cancel(state, job, error, now_ms)?;
     job_condition::after_step(state, job);
     notification::after_job_step(state, job);
@@ -211,6 +217,9 @@ fn advance_backup(state: &mut State, job: JobId, step: &BackupStep<'_>, now_ms: 
     if step.from != step.to.name() {
         job_condition::after_step(state, job);
     }
+    if *step.to == BackupState::Finished {
+        leftovers::discard_covered(state, job);
+    }
     backup_history::after_step(state, job);
     archive::after_backup_step(state, job);
     job::warn_backup(state, job, step.passed_over);
@@ -227,6 +236,9 @@ fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, n
     job_condition::after_step(state, job);
     notification::after_job_step(state, job);
     backup_log::after_job_step(state, job);
+    if to == RestoreStep::Finished {
+        leftovers::discard_covered(state, job);
+    }
     if to == RestoreStep::Committing && !state.resilience.lost.rebuilds.contains_key(&job) {
         standby::after_switch(state, job, now_ms);
     }

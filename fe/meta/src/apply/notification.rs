@@ -138,7 +138,7 @@ fn end_of(state: &State, job: &JobSummary<'_>, cancel_is_failure: bool) -> Optio
     let (what, damaged) = (title(job), job.damaged_objects);
     let warning = job.warnings.first().filter(|_| job.kind != Kind::Copy || state.rules >= feature_version::LIFE_CYCLE);
     let (kind, text) = match (job.error, warning) {
-        _ if job.parent.is_some() => return None,
+        _ if job.parent.is_some() || job.is_continued => return None,
         (Some(error), _) if error.kind == ErrorKind::Cancelled.name() && !cancel_is_failure => return None,
         (Some(error), _) => (EventKind::Failed, format!("{what} failed: {}", error.message)),
         (None, _) if state.backups.get(&job.id).is_some_and(|backup| backup.is_for_migration()) => return None,

@@ -29,6 +29,8 @@ pub fn begin_epoch(state: &mut State, now_ms: u64) {
     let epoch = if by_clock > state.next_id { by_clock } else { state.next_id + IDS_SKIPPED };
     state.next_id = epoch;
     end_jobs(state, now_ms);
+    // From here on, equal tablet ids and versions no longer mean equal rows. PRUNE removes the uploads once their leases expire.
+    state.resilience.long_jobs.leftovers.clear();
     let writing = state.transactions.values().filter(|load| load.state == TransactionState::Prepared);
     abort_all(state, &writing.map(|load| load.id).collect::<Vec<_>>(), now_ms);
     schedule::pause_for_recovery(state);

@@ -92,6 +92,32 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
     Ok(Outcome::Created(id.0))
 }
 
+/// The request that restores the same as the `ended` job, on the same backends.
+pub(super) fn repetition(ended: &RestoreJob, timeout_s: u64, now_ms: u64) -> NewRestore {
+    let targets = ended.targets.iter().map(|target| {
+        let sources = (0..).map(TabletId).zip(target.sources.iter().map(|(_, source)| *source)).collect();
+        RestoreTarget { sources, ..with_moved_replicas(ended, target) }
+    });
+    NewRestore {
+        db: ended.db,
+        label: ended.label.clone(),
+        timestamp: ended.timestamp.clone(),
+        repository: ended.repository,
+        objects: ended.objects.clone(),
+        properties: ended.properties.clone(),
+        timeout_s,
+        targets: targets.collect(),
+        views: ended.views.clone(),
+        manifests: ended.manifests.clone(),
+        bytes: ended.bytes,
+        files: ended.files,
+        shares: ended.shares.clone(),
+        now_ms,
+        options: ended.options.clone(),
+        warnings: ended.warnings.clone(),
+    }
+}
+
 fn check_target(state: &State, target: &RestoreTarget) -> Result<()> {
     let name = &target.table.name;
     let tablets = target.table.tablets().count();

@@ -33,6 +33,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             state.ledgers.retain(|key, _| key != id);
             state.resilience.takeovers.retain(|key, _| key != id);
             state.resilience.moved.retain(|key, _| key != id);
+            state.resilience.long_jobs.slow_passes.retain(|key, _| key != id);
             copy::follow_schedule(state, &id.to_owned(), now_ms);
         }
         ScheduleChange::Ledger(change) => {
@@ -350,7 +351,8 @@ fn announce_vanished(state: &mut State, id: &String, now_ms: u64) {
 
 fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result<Outcome> {
     let database = state.databases.get(&backup.db).ok_or_else(stale)?.name.clone();
-    queued(known(state, id)?, &database, ticket)?;
+    let earlier = queued(known(state, id)?, &database, ticket)?.job;
+    let timeout_s = super::successors::timeout_after(state, earlier, backup.timeout_s);
     let Outcome::Created(job) = create_backup(state, backup)? else {
         return Err(Error::bug("a new backup job has no id"));
     };
@@ -367,7 +369,7 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     target.job = Some(JobId(job));
     with_ledger(state, id, |ledger| ledger.record(&backup.label, run.sequence));
     if let Some(record) = state.backups.get_mut(&JobId(job)) {
-        record.schedule = Some(run);
+        (record.schedule, record.timeout_s) = (Some(run), timeout_s);
     }
     Ok(Outcome::Created(job))
 }

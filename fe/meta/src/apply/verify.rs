@@ -1,7 +1,7 @@
 //! VERIFY and REPAIR jobs, and how their results reach their schedule and repository.
 
 use super::job::{keep_newest, unknown};
-use super::{backup_log, drill_outcome, job_condition, notification};
+use super::{backup_log, drill_outcome, job_condition, notification, slow_pass};
 use crate::catalog::job::JobTimes;
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::{Rotation, Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
@@ -17,7 +17,8 @@ pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> R
         VerifyChange::Create(spec) => return create(state, spec, now_ms).map(|id| Outcome::Created(id.0)),
         VerifyChange::Checkpoint { job, checkpoint } => {
             let job = active(state, *job)?;
-            if job.checkpoint.as_ref().is_none_or(|known| known.position < checkpoint.position) {
+            let is_first = job.state == VerifyState::Pending;
+            if is_first || job.checkpoint.as_ref().is_none_or(|known| known.position < checkpoint.position) {
                 job.checkpoint = Some(checkpoint.clone());
             }
             job.state = VerifyState::Running;
@@ -25,6 +26,10 @@ pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> R
         VerifyChange::Finish { job: id, result } => {
             let job = active(state, *id)?;
             (job.state, job.times.finished, job.result) = (VerifyState::Finished, now_ms, Some(result.clone()));
+            let (job, pace) = (job.clone(), state.resilience.long_jobs.paces.get(id).copied());
+            if slow_pass::finished(state, &job, pace) {
+                make_due(state, &job);
+            }
             job_condition::after_step(state, *id);
             notification::after_job_step(state, *id);
             backup_log::after_job_step(state, *id);
@@ -81,7 +86,9 @@ pub(super) fn create(state: &mut State, spec: &VerifySpec, now_ms: u64) -> Resul
     }
     job.id = JobId(state.take_id());
     if let Some((rotation, _)) = progress_of(state, &job) {
-        (rotation.backups, rotation.job) = (0, Some(job.id));
+        rotation.backups = 0;
+        let earlier = rotation.job.replace(job.id);
+        slow_pass::begin(state, &mut job, earlier);
     }
     let id = job.id;
     state.verifications.insert(id, job);
@@ -96,6 +103,13 @@ fn progress_of<'a>(state: &'a mut State, job: &VerifyJob) -> Option<(&'a mut Rot
     }
     let copies = state.resilience.schedule_copies.get_mut(id).filter(|copies| copies.target == job.repository_name)?;
     Some((&mut copies.rotation, &mut copies.verify_error))
+}
+
+/// Starts the schedule's next job without waiting for another backup.
+fn make_due(state: &mut State, job: &VerifyJob) {
+    if let Some((rotation, _)) = progress_of(state, job) {
+        rotation.backups = rotation.backups.max(1);
+    }
 }
 
 fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
@@ -124,14 +138,16 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
             copies.for_each(|copies| copies.verify_error = None);
         }
     }
-    if let Some((rotation, verify_error)) = progress_of(state, &job) {
+    if state.job_summary(id).is_some_and(|job| job.is_continued) {
+        make_due(state, &job);
+    } else if let Some((rotation, verify_error)) = progress_of(state, &job) {
         let problem = match (&job.result, &job.error) {
             (Some(result), _) if result.damaged_objects == 0 => None,
             (Some(result), _) => Some(format!("found {} damaged object(s); see SHOW VERIFY", result.damaged_objects)),
             (None, error) => Some(format!("was cancelled: {}", error.as_ref().map_or("", |error| &error.message))),
         };
         *verify_error = problem.map(|problem| Failure::new(&format!("job {id} {problem}"), at_ms));
-        // Only a finished job advances the schedule's pack position, so a cancelled job's packs are checked again.
+        // Only a finished job advances the schedule's pack position, which the job after a failed one starts from too.
         if let (Some(_), Share::Turn { last, .. }) = (&job.result, job.spec.share) {
             rotation.position = last.wrapping_add(1);
             rotation.cycle = job.cycle().filter(|_| rotation.position != 0);

@@ -5,6 +5,7 @@ use crate::catalog::cluster::RepositoryLock;
 use crate::catalog::cluster_recovery::{Provenance, Takeover};
 use crate::catalog::copy::{CopyJob, ScheduleCopies};
 use crate::catalog::drill::{Drill, DrillRecord, WrongSnapshot};
+use crate::catalog::long_jobs::LongJobs;
 use crate::catalog::lost_tablets::LostTablets;
 use crate::catalog::map::Map;
 use crate::catalog::migration::Migrations;
@@ -59,6 +60,9 @@ pub struct Extensions {
     /// See [`Extensions::sources_with_wrong_rows`]. Oldest first, and empty before feature version 17.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sources_with_wrong_rows: Vec<(String, u64)>,
+    /// Empty before feature version 19.
+    #[serde(default, skip_serializing_if = "LongJobs::is_unused")]
+    pub long_jobs: LongJobs,
 }
 
 impl Extensions {

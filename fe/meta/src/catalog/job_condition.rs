@@ -14,6 +14,12 @@ pub struct JobCondition {
     /// Whether this scheduled backup was cancelled in favour of another job. It then keeps its `stall`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) yielded: bool,
+    /// Set if the job timed out while it was advancing, and Coffer starts another one that continues it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) successor_timeout_s: Option<u64>,
+    /// Whether this backup's uploads were kept, so that later snapshots may use its packs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_kept: bool,
 }
 
 /// A job makes no progress, but keeps retrying.

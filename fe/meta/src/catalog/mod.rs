@@ -16,6 +16,7 @@ pub mod history;
 pub mod job;
 pub mod job_condition;
 pub mod ledger;
+pub mod long_jobs;
 pub mod lost_tablets;
 pub mod map;
 pub mod migration;

@@ -4,6 +4,7 @@ use super::Command;
 use super::backup_log::LogChange;
 use super::copy::{ArchiveCopyStep, CopyEnd};
 use super::evidence::EvidenceChange;
+use super::long_jobs::JobChange;
 use super::lost_tablets::{LostChange, SetAsideChange};
 use super::migration::MigrationChange;
 use super::note::Note;
@@ -68,6 +69,10 @@ pub enum Extension {
     SetAside(SetAsideChange),
     Migration(MigrationChange),
     Note(Note),
+    Job {
+        job: JobId,
+        change: JobChange,
+    },
 }
 
 impl Extension {

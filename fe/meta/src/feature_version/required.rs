@@ -5,7 +5,7 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ADOPTION, CLAIMS, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LOSSES, MIGRATIONS, PROTECTION, RECOVERY,
+    ADOPTION, CLAIMS, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LONG_JOBS, LOSSES, MIGRATIONS, PROTECTION, RECOVERY,
     RECOVERY_POINTS, RESILIENCE, STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
 };
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO};
@@ -116,6 +116,7 @@ fn extension_version(change: &Extension) -> u32 {
         Extension::SetAside(_) => CLAIMS,
         Extension::Evidence(_) | Extension::Note(_) => CLAIMS,
         Extension::Migration(_) => MIGRATIONS,
+        Extension::Job { .. } => LONG_JOBS,
         Extension::CreateCopy(_)
         | Extension::CopyProgress { .. }
         | Extension::EndCopy { .. }

@@ -566,4 +566,5 @@ mod rules_15;
 mod rules_16;
 mod rules_17;
 mod rules_18;
+mod rules_19;
 mod wrong_rows;

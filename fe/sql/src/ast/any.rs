@@ -65,6 +65,12 @@ pub enum AnyStatement {
     ExportMetadata,
     /// ADMIN CONFIRM METADATA EXPORT
     ConfirmMetadataExport,
+    /// ALTER JOB id SET (...)
+    #[non_exhaustive]
+    AlterJob {
+        job: u64,
+        properties: Properties,
+    },
 }
 
 impl AnyStatement {
@@ -81,6 +87,7 @@ impl AnyStatement {
             | AnyStatement::ShowDeletedRows(_) => true,
             AnyStatement::RestoreLostTablets(statement) => statement.explain,
             AnyStatement::PauseJobs(_)
+            | AnyStatement::AlterJob { .. }
             | AnyStatement::CompactTable(_)
             | AnyStatement::RecoverSetAside { .. }
             | AnyStatement::DismissSetAside(_)

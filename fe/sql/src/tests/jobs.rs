@@ -42,6 +42,19 @@ fn a_pause_has_a_default_length_and_a_limit() {
 }
 
 #[test]
+fn a_job_is_altered_by_its_id() {
+    for sql in ["ALTER JOB 7 SET ('timeout' = '9')", "alter job 7 set properties (\"timeout\" = \"9\");"] {
+        let expected = crate::ast::AnyStatement::AlterJob { job: 7, properties: properties(&[("timeout", "9")]) };
+        assert_eq!(crate::parse_to_run(sql).unwrap(), expected);
+    }
+    for rest in
+        ["x SET ('timeout' = '9')", "7 SET", "7 SET ('timeout' = '9') x", "18446744073709551616 SET ('a' = 'b')"]
+    {
+        assert!(crate::parse_to_run(&format!("ALTER JOB {rest}")).is_err(), "{rest}");
+    }
+}
+
+#[test]
 fn backups() {
     let listed = || vec![table("t1", &["p1", "p2"], None), table("t2", &[], None)];
     same(&[

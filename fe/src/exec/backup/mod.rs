@@ -21,7 +21,8 @@ use coffer_fe_backup::backup::submit::{self, BackupRequest};
 use coffer_fe_backup::repository::{hold, removal};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::job_condition::{ConditionChange, Pause};
-use coffer_fe_meta::command::Command;
+use coffer_fe_meta::catalog::long_jobs::Leftover;
+use coffer_fe_meta::command::{Command, Extension, JobChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::lookup::{JobKind, RunningJob};
@@ -77,9 +78,20 @@ pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Resu
     cancel_job(context, session, what, JobKind::Backup).await
 }
 
-/// CANCEL BACKUP or CANCEL RESTORE: cancels the database's running job if it is of this kind.
+/// CANCEL BACKUP or CANCEL RESTORE: cancels the database's running job if it is of this kind. If there is none, discards
+/// what interrupted jobs of this kind have left.
 pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kind: JobKind) -> Result<Answer> {
-    let job = context.meta.view(|state| running_job(state, session.database.as_deref(), what, kind))?;
+    let job = match context.meta.view(|state| running_job(state, session.database.as_deref(), what, kind)) {
+        Ok(job) => job,
+        Err(none) => {
+            let jobs = context.meta.view(|state| interrupted_jobs(state, session.database.as_deref(), what, kind))?;
+            for job in jobs.iter().copied() {
+                context.meta.propose(Extension::Job { job, change: JobChange::Abandon }.at(now_ms())).await?;
+            }
+            let info = format!("No job is running. The work of {} interrupted job(s) is removed", jobs.len());
+            return if jobs.is_empty() { Err(none) } else { Ok(Answer::affected(0, &info)) };
+        }
+    };
     let message = context.meta.view(|state| cancel_text(state, job));
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message };
     context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await?;
@@ -134,6 +146,17 @@ fn running_job(state: &State, current: Option<&str>, what: &Cancel, kind: JobKin
         let under = what.label.as_ref().map(|label| format!(" under label '{}'", label.value)).unwrap_or_default();
         Error::not_found(format!("No {word} job is currently running in database '{}'{under}", database.name))
     })
+}
+
+/// The jobs whose work is kept for a successor.
+fn interrupted_jobs(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<Vec<JobId>> {
+    let db = state.database_or_current(what.database.as_deref(), current)?.id;
+    let fits = |(job, one): &(&JobId, &Leftover)| {
+        let label = one.uploads().map(|uploads| uploads.label.as_str()).or_else(|| Some(state.job(**job)?.label()));
+        (one.db, one.is_discarded, one.uploads().is_some()) == (db, false, kind == JobKind::Backup)
+            && what.label.as_ref().is_none_or(|wanted| label.is_some_and(|label| label_matches(wanted, label)))
+    };
+    Ok(state.extensions().long_jobs.leftovers.iter().filter(fits).map(|(job, _)| *job).collect())
 }
 
 /// Whether a label matches a condition. Labels compare exactly: `s1` differs from `S1`, and `7` from `007`.

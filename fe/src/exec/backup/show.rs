@@ -4,6 +4,7 @@ use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
 use coffer_fe_backup::job::action::Key;
+use coffer_fe_backup::status::pace::timeout_warning;
 use coffer_fe_backup::{JobProgress, TaskProgress};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
@@ -134,7 +135,7 @@ fn row(context: &Context, state: &State, job: &BackupJob) -> Vec<Option<String>>
         Some(job.rows.to_string()),
         transfer.rate(),
         transfer.time_left(running),
-        Some(warnings(job, &progress)),
+        Some(warnings(state, job, &progress)),
         Some(type_name(job.incremental).to_owned()),
         Some(job.new_bytes().to_string()),
         Some(job.reused_bytes().to_string()),
@@ -148,10 +149,12 @@ pub(super) fn type_name(incremental: bool) -> &'static str {
     if incremental { "INCREMENTAL" } else { "FULL" }
 }
 
-/// The Warnings cell: the job's recorded warnings, plus those about skipped replicas that are not recorded yet.
-fn warnings(job: &BackupJob, progress: &JobProgress) -> String {
+/// The Warnings cell: the job's recorded warnings, those about skipped replicas that are not recorded yet, and one about its
+/// timeout.
+fn warnings(state: &State, job: &BackupJob, progress: &JobProgress) -> String {
     let fresh = progress.passed_over.iter().filter(|text| !job.warnings.contains(text));
-    job.warnings.iter().chain(fresh).map(String::as_str).collect::<Vec<_>>().join("; ")
+    let late = timeout_warning(state, job.id);
+    job.warnings.iter().chain(fresh).chain(&late).map(String::as_str).collect::<Vec<_>>().join("; ")
 }
 
 /// Formats the BackupObjs cell as comma-separated `[db.t]` or `[db.t PARTITION (p1, p2)]`. If `cluster` is set, `db`

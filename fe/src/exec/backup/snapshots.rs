@@ -10,12 +10,14 @@ use coffer_fe_backup::repository::directory::Directory;
 use coffer_fe_backup::repository::{list_all, list_cached, list_in_scope, record_corrupt_infos};
 use coffer_fe_backup::schedule::retention;
 use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::long_jobs::Leftover;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_sql::ast::{RowCondition, RowOperator};
+use coffer_proto::ids::RepositoryId;
 use coffer_proto::messages::NO_INFO_FILE;
 use coffer_repo::view::Scope;
 use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const REPOSITORY: &str = "the repository";
 /// The columns after `Status`, both when listing snapshots and when showing the details of one.
@@ -55,27 +57,32 @@ async fn stored_rows(
     timestamp: Option<&str>,
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
+    let rows = |found| list_with_unreadable(without_kept_uploads(context, repository.id, found));
     if (label, timestamp) == (None, None) {
         if session.variables.contains_key(CACHED_SNAPSHOTS) {
-            return list_cached(&context.backup(), &repository).await.map(list_with_unreadable);
+            return list_cached(&context.backup(), &repository).await.map(rows);
         }
-        return list_all(&context.backup(), &repository).await.map(|(_, found)| list_with_unreadable(found));
+        return list_all(&context.backup(), &repository).await.map(|(_, found)| rows(found));
     }
     within(REPOSITORY, async {
         let open = context.backup().open(&repository).await?;
         match (label, timestamp) {
             (Some(label), None) => {
-                let found = open.overview(Some(label)).await?;
+                let found = open.label_for_display(label).await?;
                 record_corrupt_infos(&context.backup(), &repository, &open, &found.0).await;
-                Ok(list_with_unreadable(found))
+                Ok(rows(found))
             }
             (Some(label), Some(timestamp)) => {
                 let id = SnapshotId::new(label, timestamp)?;
-                let of_label = open.summaries(vec![label.to_owned()]).await?;
+                let (of_label, strays) = open.label_for_display(label).await?;
                 record_corrupt_infos(&context.backup(), &repository, &open, &of_label).await;
                 let listed = of_label.iter().find(|one| one.entry.timestamp == timestamp);
                 match read_details(&open, &id).await {
-                    Ok((info, directory)) => details(&id, listed, Ok((&info, directory))),
+                    Ok((info, directory)) => {
+                        let mut set = details(&id, listed, Ok((&info, directory)))?;
+                        add_unreadable(&mut set, strays.into_iter().filter(Stray::is_verification_results));
+                        Ok(set)
+                    }
                     Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => {
                         details(&id, listed, Err(&error))
                     }
@@ -105,7 +112,26 @@ pub(in crate::exec) async fn find(
         Some(only) => list_in_scope(&context.backup(), &repository, &Scope::databases([only.value.as_str()])).await?,
         None => list_all(&context.backup(), &repository).await?.1,
     };
-    Ok(with_reasons(context, list_with_unreadable(matching(found, label, database))))
+    let found = without_kept_uploads(context, repository.id, matching(found, label, database));
+    Ok(with_reasons(context, list_with_unreadable(found)))
+}
+
+/// Leaves out the folders of this cluster's interrupted backups, whose uploads wait for the next one.
+fn without_kept_uploads(
+    context: &Context,
+    repository: RepositoryId,
+    (mut found, strays): (Vec<Listed>, Vec<Stray>),
+) -> (Vec<Listed>, Vec<Stray>) {
+    let kept: BTreeSet<(String, String)> = context.meta.view(|state| {
+        let here = state.extensions().long_jobs.leftovers.values().filter(|one| one.repository == repository);
+        here.filter_map(Leftover::uploads).map(|one| (one.label.clone(), one.timestamp.clone())).collect()
+    });
+    found.retain(|Listed { entry, health, .. }| {
+        entry.status != SnapshotStatus::Incomplete
+            || health.damage().is_some()
+            || !kept.contains(&(entry.label.clone(), entry.timestamp.clone()))
+    });
+    (found, strays)
 }
 
 fn matching(
@@ -121,22 +147,28 @@ fn matching(
         })
     };
     found.retain(|one| has_label(&one.entry.label) && has_database(one));
-    strays.retain(|stray| has_label(&stray.name));
+    strays.retain(|stray| has_label(&stray.name) || stray.is_verification_results() && !found.is_empty());
     (found, strays)
 }
 
 /// The snapshot rows, followed by a row for each unreadable entry that may be a snapshot.
 fn list_with_unreadable((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
     let mut set = list(found);
-    for stray in strays {
-        let status = format!("ERROR: Cannot read '{}': {}", stray.path, stray.problem);
-        let mut row =
-            vec![Some(stray.name.clone()), Some(stray.timestamp().unwrap_or_default().to_owned()), Some(status)];
-        row.resize(set.columns.len() - 2, None);
-        row.extend([Some(UNREADABLE.to_owned()), None]);
-        set.rows.push(row);
-    }
+    add_unreadable(&mut set, strays);
     set
+}
+
+fn add_unreadable(set: &mut RowSet, strays: impl IntoIterator<Item = Stray>) {
+    for stray in strays {
+        let cell = |column: &String| match column.as_str() {
+            "Snapshot" => Some(stray.name.clone()),
+            "Timestamp" => Some(stray.timestamp().unwrap_or_default().to_owned()),
+            "Status" => Some(format!("ERROR: Cannot read '{}': {}", stray.path, stray.problem)),
+            "State" => Some(UNREADABLE.to_owned()),
+            _ => None,
+        };
+        set.rows.push(set.columns.iter().map(cell).collect());
+    }
 }
 
 /// One row per label and status. If several snapshots share a row, its cells have one line per snapshot.

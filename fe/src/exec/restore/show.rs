@@ -7,6 +7,7 @@ use crate::exec::session::Session;
 use coffer_fe_backup::JobProgress;
 use coffer_fe_backup::job::action::Key;
 use coffer_fe_backup::restore::parts;
+use coffer_fe_backup::status::pace::timeout_warning;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::jobs::JobRef;
@@ -141,7 +142,7 @@ fn row(context: &Context, state: &State, job: &RestoreJob) -> Vec<Option<String>
         Some(job.files.to_string()),
         transfer.rate(),
         transfer.time_left(running),
-        Some(job.warnings.join("; ")),
+        Some(Vec::from_iter(job.warnings.iter().cloned().chain(timeout_warning(state, job.id))).join("; ")),
         Some(restored.downloaded.to_string()),
         Some(restored.peer_copied.to_string()),
         Some(restored.reused.to_string()),

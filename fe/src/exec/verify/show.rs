@@ -6,6 +6,7 @@ use crate::exec::context::Context;
 use crate::exec::filter;
 use coffer_fe_backup::JobProgress;
 use coffer_fe_backup::job::action::Key;
+use coffer_fe_backup::status::pace::timeout_warning;
 use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::verify::{Share, VerifyJob, VerifyMode, VerifyResult, VerifyTarget};
 use coffer_fe_meta::error::{Error, Result};
@@ -44,13 +45,14 @@ pub(in crate::exec) fn show(context: &Context, repository: Option<&str>, filter:
     let (state, mut set) = (context.meta.view(State::clone), RowSet::new(COLUMNS));
     for job in super::jobs(&state, repository)? {
         let progress = context.jobs.progress(job.id).filter(|_| !job.is_over()).unwrap_or_default();
-        let cells = row(job, state.extensions().drills.get(&job.id), &progress)?;
+        let cells = row(&state, job, &progress)?;
         set.rows.push(cells.into_iter().chain(condition(&state, job.id)).collect());
     }
     filter::apply(set, filter).map(Answer::Rows)
 }
 
-fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result<Vec<Option<String>>> {
+fn row(state: &State, job: &VerifyJob, progress: &JobProgress) -> Result<Vec<Option<String>>> {
+    let drill = state.extensions().drills.get(&job.id);
     let (done, total) = match (&job.result, &job.checkpoint) {
         (Some(result), _) => (result.bytes, result.bytes),
         (None, Some(at)) => {
@@ -66,6 +68,7 @@ fn row(job: &VerifyJob, drill: Option<&Drill>, progress: &JobProgress) -> Result
     let damage = result.map(|result| &result.damage).or(faulty.map(|drill| &drill.damage));
     let damage = damage.map(serde_json::to_string).transpose();
     let warnings = result.map(|result| result.warnings.clone()).or_else(|| faulty.map(warnings_so_far));
+    let warnings = warnings.or_else(|| Some(vec![timeout_warning(state, job.id)?]));
     let name = |key: &Key| if drill.is_some() { "drill".to_owned() } else { key.to_string() };
     let errors: Vec<String> = progress
         .tasks

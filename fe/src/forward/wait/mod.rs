@@ -113,7 +113,14 @@ async fn recovery(
     });
     drop(state);
     let check = |state: &State| {
-        open.retain(|(name, job)| outcome(state, *job).map(|ended| tally.add(name, ended)).is_none());
+        open.retain_mut(|(name, job)| {
+            if let Some(db) = state.job_summary(*job).filter(|job| job.is_continued).map(|job| job.database) {
+                let mut later = state.restores.range(*job..).skip(1);
+                *job = later.find(|(_, next)| Some(next.db) == db.map(|(db, _)| db)).map_or(*job, |(id, _)| *id);
+                return true;
+            }
+            outcome(state, *job).map(|ended| tally.add(name, ended)).is_none()
+        });
         open.is_empty().then_some(())
     };
     poll(meta, check).await?;

@@ -77,7 +77,8 @@ impl Awaited {
             return failed("it was dropped or renamed meanwhile");
         };
         let job = target.job.and_then(|job| state.job_summary(job));
-        let new_job = job.filter(|job| Some(job.id) != self.before.job && job.activity() != Activity::Yielded);
+        let new_job = job
+            .filter(|job| Some(job.id) != self.before.job && job.activity() != Activity::Yielded && !job.is_continued);
         if let Some(ended) = new_job.and_then(|job| outcome(state, job.id)) {
             return Some(ended);
         }

@@ -163,3 +163,22 @@ fn tiny_files_are_replaced_once_their_block_of_versions_is_complete() {
     assert!(!is_uploaded(VERSION_BLOCK - 1, 1), "the replica will merge more into this file");
     assert!(!is_uploaded(VERSION_BLOCK, 2 * TINY_FILE_BYTES / ROW_BYTES));
 }
+
+#[test]
+fn a_full_backup_continues_across_a_compaction_that_removed_no_row() {
+    let uploaded = tablet([stored(2, 2, 6, 1), stored(3, 3, 4, 2)]);
+    let (merged, erased) = (tablet([local(2, 3, 10)]), tablet([local(2, 3, 9)]));
+    assert_eq!(plan_full(merged.clone(), uploaded.clone()), uploaded);
+    assert_eq!(current_files(&merged, &uploaded).len(), 2);
+    assert_eq!(plan_full(erased.clone(), uploaded.clone()), erased);
+    assert_eq!(current_files(&erased, &uploaded), []);
+}
+
+#[test]
+fn a_full_backup_takes_no_delete_that_the_replica_forgot() {
+    // The condition may hold an erased value, although it matched no row here.
+    let uploaded = with_deletes(tablet([stored(2, 2, 5, 1), empty(3, 3), stored(4, 4, 1, 2)]), &[3]);
+    let replica = tablet([local(2, 3, 5), local(4, 4, 1)]);
+    assert_eq!(plan_full(replica.clone(), uploaded.clone()), tablet([local(2, 3, 5), stored(4, 4, 1, 2)]));
+    assert_eq!(current_files(&replica, &uploaded), stored(4, 4, 1, 2).files);
+}

@@ -42,6 +42,17 @@ async fn the_end_of_a_pass_reads_exactly_what_the_newest_snapshot_adds_to_a_veri
 }
 
 #[tokio::test]
+async fn additions_beyond_what_a_job_can_read_leave_their_snapshot_unverified() {
+    let fixture = Fixture::new(false).await;
+    let repository = with_verified(&fixture, "s0").await;
+    let request = Request { selection: Selection::Range { first: u64::MAX, last: u64::MAX }, ..everything() };
+    let inventory = repository.inventory_of_schedule(&request, 0, None, &|_| false, 1).await.unwrap();
+    let stamp = Some(Stamp { checked_ms: 100, verified: None });
+    repository.conclude(&inventory, [].into(), &repository, stamp).await.unwrap();
+    assert_eq!((inventory.packs.len(), health(&repository, "s2").await.verified_ms), (0, 0));
+}
+
+#[tokio::test]
 async fn a_small_addition_is_read_at_once_and_its_damage_is_found() {
     let mut fixture = Fixture::new(false).await;
     let (pack, path) = fixture.pack(2);
@@ -107,7 +118,7 @@ async fn an_inherited_snapshot_counts_as_read_only_by_a_pass_that_has_covered_it
         let request = Request { scope: scope.clone(), selection: Selection::Range { first, last }, ..everything() };
         let pass = ends_pass_of.map(|since_ms| Verified { since_ms, committed_ms: u64::MAX });
         let inherited = |one: &coffer_repo::SnapshotSummary| ["s1", adopted].contains(&one.id.label());
-        let inventory = repository.inventory_of_schedule(&request, 0, pass, &inherited).await.unwrap();
+        let inventory = repository.inventory_of_schedule(&request, 0, pass, &inherited, u64::MAX).await.unwrap();
         let stamp = Some(Stamp { checked_ms, verified: pass });
         let report = repository.conclude(&inventory, [].into(), &repository, stamp).await.unwrap();
         verified.push((report.snapshots, health(&repository, "s0").await.verified_ms));

@@ -3,7 +3,7 @@
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Properties;
 
-const MIN_TIMEOUT_S: u64 = 600;
+pub(crate) const MIN_TIMEOUT_S: u64 = 600;
 
 /// Parses a `timeout` property, in seconds.
 pub fn timeout(value: Option<String>, default: u64) -> Result<u64> {

@@ -8,6 +8,7 @@ use super::select::Selected;
 use super::sizes::Sizes;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreTarget, TransferPlan};
+use coffer_fe_meta::catalog::long_jobs::{Downloads, Leftover};
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition};
 use coffer_fe_meta::command::Placement;
 use coffer_fe_meta::error::Result;
@@ -37,6 +38,8 @@ pub struct Donors<'a> {
     by_partition: BTreeMap<u64, Vec<Donor<'a>>>,
     /// For each snapshot tablet that has donors: its partition's key in `by_partition`, and its bucket index.
     buckets: HashMap<u64, (u64, usize)>,
+    /// Where interrupted restores of this database had placed the snapshot's tablets, newest first.
+    interrupted: Vec<&'a Downloads>,
 }
 
 /// A 64-bit hash of a cluster id, as stored in [`TransferPlan::source_cluster`].
@@ -73,7 +76,10 @@ impl<'a> Donors<'a> {
                 }
             }
         }
-        let mut found = Donors::default();
+        let leftovers = state.extensions().long_jobs.leftovers.values().rev();
+        let own = leftovers.filter(|one| one.db == database.id && !one.is_discarded).filter_map(Leftover::downloads);
+        let interrupted = own.filter(|one| one.source_cluster == plan.source_cluster).collect();
+        let mut found = Donors { interrupted, ..Donors::default() };
         for (meta, mut donors) in wanted.into_values() {
             donors.retain(|donor| has_shape_of(donor.partition, meta));
             donors.sort_by_key(|Donor { partition, related }| {
@@ -105,9 +111,17 @@ impl<'a> Donors<'a> {
         })
     }
 
-    /// Whether `backend` has a local replica that may hold files of snapshot tablet `source`.
+    /// The backends on which an interrupted restore had placed snapshot tablet `source`, starting with the one that read it.
+    fn earlier_places(&self, source: u64) -> &[BackendId] {
+        self.interrupted.iter().find_map(|one| one.replicas.get(&TabletId(source))).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether `backend` has a local replica or a download that may hold files of snapshot tablet `source`.
     pub(super) fn is_on(&self, source: u64, backend: BackendId) -> bool {
-        self.replicas(source).any(|(_, on, _)| on == backend)
+        match self.earlier_places(source).first() {
+            Some(reader) => *reader == backend,
+            None => self.replicas(source).any(|(_, on, _)| on == backend),
+        }
     }
 
     /// Places a partition's replicas on live backends that may already have its files, adding others if too few do.
@@ -115,7 +129,9 @@ impl<'a> Donors<'a> {
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let mut placement = places.place(count(meta.tablets.len()), count(replicas))?;
         for (usual, source) in placement.iter_mut().zip(&meta.tablets) {
-            let donors = self.replicas(*source).map(|(_, backend, _)| backend).filter(|backend| places.has(*backend));
+            let donors = self.replicas(*source).map(|(_, backend, _)| backend);
+            let donors =
+                self.earlier_places(*source).iter().copied().chain(donors).filter(|backend| places.has(*backend));
             let candidates: Vec<BackendId> = donors.chain(usual.drain(..)).collect();
             // Placing replicas on distinct hosts takes priority over reusing files.
             for share_hosts in [false, true] {
@@ -133,7 +149,8 @@ impl<'a> Donors<'a> {
 
     /// The backends with a donor of snapshot tablet `source`, each with the size of its largest `Donor::related` replica.
     pub(super) fn held(&self, source: u64, reported: Reported<'_>) -> BTreeMap<BackendId, u64> {
-        let mut held = BTreeMap::new();
+        // Kept downloads already count as free space.
+        let mut held = BTreeMap::from_iter(self.earlier_places(source).iter().map(|backend| (*backend, 0)));
         for (donor, backend, related) in self.replicas(source) {
             let bytes = related.then(|| reported(donor, backend)).flatten().map_or(0, |stat| stat.bytes);
             held.entry(backend).and_modify(|most| *most = bytes.max(*most)).or_insert(bytes);
