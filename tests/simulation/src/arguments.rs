@@ -24,6 +24,9 @@ pub(crate) struct Arguments {
     /// Break some links instead, and check how soon the work goes on. The seeds take the faults in turn.
     #[arg(long, conflicts_with_all = ["days", "fail_overs", "migrations", "prove"])]
     pub(crate) links: bool,
+    /// Take a first backup, copy, verify and recover it over links that need days for each. Odd seeds add faults.
+    #[arg(long, conflicts_with_all = ["days", "fail_overs", "migrations", "links", "prove"])]
+    pub(crate) long_jobs: bool,
     /// Plant these faults in turn, or all of them, and report the seeds needed to find each. Give the seeds first.
     #[arg(long, value_name = "FAULT", num_args = 0.., hide_possible_values = true)]
     #[arg(conflicts_with_all = ["plant", "trace", "twice", "recommended", "fail_overs", "days"])]
@@ -59,6 +62,11 @@ fn parse_seeds(text: &str) -> Result<Range<u64>> {
 }
 
 impl Arguments {
+    /// Whether the seeds are the ordinary ones, to which the quotas apply.
+    pub(crate) fn is_short(&self) -> bool {
+        !(self.days > 0 || self.fail_overs || self.migrations || self.links || self.long_jobs)
+    }
+
     /// The arguments that run one of the seeds in the same way.
     pub(crate) fn for_seed(&self, seed: u64) -> Vec<String> {
         let options = [
@@ -66,6 +74,7 @@ impl Arguments {
             self.fail_overs.then(|| "--fail-overs".to_owned()),
             self.migrations.then(|| "--migrations".to_owned()),
             self.links.then(|| "--links".to_owned()),
+            self.long_jobs.then(|| "--long-jobs".to_owned()),
             self.plant.map(|plant| format!("--plant={plant}")),
             self.recommended.then(|| "--recommended".to_owned()),
             self.twice.then(|| "--twice".to_owned()),

@@ -36,6 +36,8 @@ pub(crate) struct Node {
     /// What the other nodes call the machine.
     pub(crate) host: String,
     pub(crate) dir: PathBuf,
+    /// Further lines of a frontend's configuration.
+    pub(crate) options: String,
     quantum_ms: u64,
     pid: Cell<Option<Pid>>,
     /// The operator has stopped it, and nobody else may start it.
@@ -62,11 +64,12 @@ impl Node {
                 let config = toml::from_str(&format!(
                     "{common}\nmeta_dir = '{dir}'\nhost = '{host}'\nmysql_listen = '{machine}:{}'\n\
                      grpc_listen = '{grpc}'\nhelper = '{helper}'\naudit_log = false\n\
-                     notification_hosts = ['{}']\nmetadata_key_file = '{}'\njob_hold_dir = '{}'",
+                     notification_hosts = ['{}']\nmetadata_key_file = '{}'\njob_hold_dir = '{}'\n{}",
                     sql::PORT,
                     crate::webhook::MACHINE,
                     self.dir.with_file_name(METADATA_KEY).display(),
-                    holds.display()
+                    holds.display(),
+                    self.options
                 ));
                 coffer_fe::node::run(config.expect("a frontend's options"), Shutdown::new()).boxed()
             }
@@ -194,6 +197,7 @@ impl Cluster {
                     machine,
                     host: machine.to_string(),
                     dir,
+                    options: String::new(),
                     quantum_ms,
                     pid,
                     stopped,

@@ -8,6 +8,7 @@ mod checks;
 mod cluster;
 mod faults;
 mod links;
+mod long_jobs;
 mod model;
 mod operator;
 mod os;

@@ -48,12 +48,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool> {
     if !totals.failed.is_empty() {
         writeln!(out, "{} failed: {:?}", totals.failed.len(), totals.failed)?;
     }
-    // The quotas are those of short seeds. They apply to the seeds that passed, even if others failed.
-    let shortfalls = if arguments.days > 0 || arguments.fail_overs || arguments.migrations || arguments.links {
-        Vec::new()
-    } else {
-        totals.passed.shortfalls()
-    };
+    // The quotas apply to the seeds that passed, even if others failed.
+    let shortfalls = if arguments.is_short() { totals.passed.shortfalls() } else { Vec::new() };
     shortfalls.iter().try_for_each(|shortfall| writeln!(out, "the batch FAILED: {shortfall}"))?;
     Ok(totals.failed.is_empty() && shortfalls.is_empty())
 }
@@ -116,7 +112,9 @@ pub(crate) fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result
     let output = Command::new("timeout")
         .args([
             "--foreground",
-            &(MAX_SECONDS + if arguments.recommended { 30 } else { 5 } * arguments.days).to_string(),
+            &(MAX_SECONDS * if arguments.long_jobs { 12 } else { 1 }
+                + if arguments.recommended { 30 } else { 5 } * arguments.days)
+                .to_string(),
         ])
         // This path stays valid when a build replaces the program.
         .arg(format!("/proc/{}/exe", std::process::id()))

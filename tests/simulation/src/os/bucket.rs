@@ -1,6 +1,7 @@
 //! The buckets of the storage service: their objects, Object Lock, damage, and a log of all changes.
 
 use super::clock;
+use super::link::Link;
 use crate::{lock, planted};
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
@@ -60,6 +61,8 @@ pub(crate) struct Bucket {
     pub(super) name: String,
     pub(super) objects: MemoryStore,
     pub(crate) faults: Mutex<Faults>,
+    pub(crate) uplink: Link,
+    pub(crate) downlink: Link,
     pub(crate) has_object_lock: AtomicBool,
     /// Whether deleting the lease of a backup or copy is refused.
     pub(crate) keeps_leases: AtomicBool,

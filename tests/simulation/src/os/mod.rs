@@ -6,6 +6,7 @@
 pub(crate) mod bucket;
 pub(crate) mod clock;
 pub(crate) mod events;
+pub(crate) mod link;
 pub(crate) mod names;
 pub(crate) mod network;
 pub(crate) mod process;

@@ -92,10 +92,13 @@ impl Client {
 impl Store for Client {
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let (bytes, by) = (body.try_collect::<Vec<Bytes>>().await?.concat(), self.writer(path));
+        self.bucket.uplink.carry(path, bytes.len() as u64).await;
         self.transfer(path, bytes.len(), |_| 0, move |bucket, path| bucket.put(path, bytes.into(), options, by)).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
+        let whole = || self.bucket.stat(path).map_or(0, |object| object.bytes);
+        self.bucket.downlink.carry(path, range.as_ref().map_or_else(whole, |range| range.end - range.start)).await;
         self.transfer(path, 0, Vec::len, move |bucket, path| bucket.get(path, range)).await.map(from_bytes)
     }
 

@@ -1,4 +1,5 @@
-//! Lowers the sizes from which backups share metadata and carry partitions over, so that small databases do both.
+//! Lowers the sizes from which backups share metadata and carry partitions over, so that small databases do both. Packs
+//! can be made small too.
 //!
 //! That is no fault, but it uses the same hook as the planted faults in Coffer's code.
 
@@ -6,6 +7,9 @@ use std::sync::OnceLock;
 
 /// One seed in this many has low thresholds.
 const LOWERED_EVERY: u64 = 3;
+
+/// Gives each file a pack of its own, so that an interrupted upload has stored some.
+const SMALL_PACKS: &str = "small-packs";
 
 static LOWERED: OnceLock<Vec<&str>> = OnceLock::new();
 
@@ -18,9 +22,14 @@ pub(crate) fn lower(seed: u64, may_share_metas: bool) -> &'static [&'static str]
         ("share-small-manifests", variant != 1),
         ("share-small-metas", variant.is_multiple_of(2) && may_share_metas),
         ("pack-small-layers", variant != 3),
+        (SMALL_PACKS, variant == 0),
     ];
     let lowered = thresholds.into_iter().filter(|(_, is_low)| *is_low && seed % LOWERED_EVERY == 1);
     LOWERED.get_or_init(|| lowered.map(|(name, _)| name).collect())
+}
+
+pub(crate) fn use_small_packs() {
+    LOWERED.get_or_init(|| vec![SMALL_PACKS]);
 }
 
 pub(super) fn is_lowered(threshold: &str) -> bool {

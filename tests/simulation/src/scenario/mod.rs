@@ -48,6 +48,9 @@ pub(crate) async fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.links {
         return Box::pin(crate::links::run(root, seed)).await;
     }
+    if arguments.long_jobs {
+        return Box::pin(crate::long_jobs::run(root, seed)).await;
+    }
     let ending = if days > 0 { Ending::Year } else { Ending::of(seed) };
     // The test forges wrong rows in a `__meta_` object.
     trace::note(format_args!("the low thresholds are {:?}", thresholds::lower(seed, ending != Ending::WrongRows)));
