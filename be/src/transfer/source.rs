@@ -4,7 +4,6 @@ use crate::snapshot::bundle::{Size, TabletSnapshot, bundles};
 use crate::tablet::{DataFile, Deletion, Rowset, TabletMeta, TabletStore};
 use crate::transfer::base::Bases;
 use crate::transfer::checkpoint::pack_digest;
-use crate::transfer::offer::Offer;
 use bytes::Bytes;
 use coffer_repo::body::entries;
 use coffer_repo::plan::PackPlan;
@@ -47,14 +46,15 @@ pub(super) fn find(store: &TabletStore, job: u64, tablets: &[u64]) -> Result<Vec
 }
 
 impl Source {
-    /// Reads the meta of a snapshot, and plans what to reuse from bases and from interrupted backups. Blocking.
-    pub(super) fn load(snapshot: TabletSnapshot, bases: Option<&Bases>, offer: Option<&Offer>) -> Result<Source> {
+    /// Reads the meta of a snapshot, and plans what to reuse from bases, and then through `reuse_more`. Blocking.
+    pub(super) fn load(
+        snapshot: TabletSnapshot,
+        bases: Option<&Bases>,
+        reuse_more: impl FnOnce(TabletRecord) -> Result<TabletRecord>,
+    ) -> Result<Source> {
         let meta = snapshot.meta()?;
         let may_age = bases.is_some() && !meta.schema.model.is_duplicate() && meta.bytes() >= reuse::MIN_WASTE_BYTES;
-        let mut record = plan(&meta, bases)?;
-        if let Some(offer) = offer {
-            record = offer.apply(record)?;
-        }
+        let mut record = reuse_more(plan(&meta, bases)?)?;
         // The conditions of a DELETE may hold erased values, so leave out those that apply to no file.
         let oldest =
             record.rowsets.iter().find(|one| !one.files.is_empty()).map_or(meta.version, |one| one.end_version);

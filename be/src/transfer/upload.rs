@@ -164,7 +164,8 @@ impl Uploader<'_> {
             let (now, later) = rest.split_at(batch_length(rest, self.bases.as_deref()));
             rest = later;
             let (batch, bases, offer) = (now.to_vec(), self.bases.clone(), self.offer.clone());
-            let load = move |snapshot| Source::load(snapshot, bases.as_deref(), offer.as_deref());
+            let offered = move |record| if let Some(offer) = &offer { offer.apply(record) } else { Ok(record) };
+            let load = move |snapshot| Source::load(snapshot, bases.as_deref(), &offered);
             let load = move || batch.into_iter().map(load).collect();
             let sources: Vec<Source> = blocking("snapshots", load).await?;
             for (snapshot, source) in now.iter().zip(&sources) {

@@ -44,13 +44,13 @@ pub(super) async fn pause_or_resume(context: &Context, statement: &PauseJobs) ->
 }
 
 pub(super) async fn alter(context: &Context, job: u64, properties: &Properties) -> Result<Answer> {
-    let mut left = lower_keys(properties);
-    let timeout = left.remove("timeout").filter(|_| left.is_empty());
-    let Some(timeout_s) = timeout.and_then(|text| text.trim().parse::<u64>().ok()) else {
-        return Err(Error::invalid(format!(
-            "Cannot alter job {job}: only its timeout can be set, in seconds. Write ALTER JOB {job} SET (\"timeout\" = \"604800\")"
-        )));
+    let refusal = |why: &str| {
+        Error::invalid(format!("Cannot alter job {job}: {why}. Write ALTER JOB {job} SET (\"timeout\" = \"604800\")"))
     };
+    let mut left = lower_keys(properties);
+    let text =
+        left.remove("timeout").filter(|_| left.is_empty()).ok_or_else(|| refusal("only its timeout can be set"))?;
+    let timeout_s = text.trim().parse().map_err(|_| refusal(&format!("'{text}' is not a time in seconds")))?;
     let change = JobChange::RaiseTimeout { timeout_s };
     context.meta.propose(Extension::Job { job: JobId(job), change }.at(now_ms())).await?;
     Ok(Answer::affected(1, ""))

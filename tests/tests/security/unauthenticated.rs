@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 26] = [
+const SERVED_BY: [(&str, &[&str]); 27] = [
     ("Agent", &["be-1"]),
     ("Batches", &["broker-1"]),
     ("Broker", &["broker-1"]),
@@ -37,6 +37,7 @@ const SERVED_BY: [(&str, &[&str]); 26] = [
     ("RaftMailbox", &["fe-1"]),
     ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
+    ("Resume", &["be-1"]),
     ("RowCounts", &["be-1"]),
     ("SetAsideRows", &["be-1"]),
     ("Tablets", &["be-1"]),

@@ -1,6 +1,7 @@
 //! Decides what becomes of each lost tablet, and builds the restore job. Pure.
 
 use super::search::{Lost, Source};
+use crate::restore::submit::sizes::{self, Size, Sizes};
 use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_fe_meta::catalog::lost_tablets::Rebuild;
 use coffer_fe_meta::catalog::map::Map;
@@ -150,6 +151,26 @@ pub(super) fn targets(
         RestoreTarget { into: Some(table.id), table, sources, replaces: None }
     };
     (tables.into_values().map(target).collect(), rebuilds)
+}
+
+/// The `usable` backends without those whose share of the tablets exceeds their `room`, as far as that costs no replica.
+pub(super) fn with_room(
+    groups: &[&Group<'_>],
+    source: &Source,
+    mut usable: Vec<BackendId>,
+    sizes: &Sizes,
+    room: &BTreeMap<BackendId, u64>,
+) -> Vec<BackendId> {
+    let tablets = groups.iter().flat_map(|group| &group.tablets);
+    let replicas = tablets.map(|(_, tablet, _)| tablet.replicas.len()).max().unwrap_or(0);
+    while usable.len() > replicas.max(1) {
+        let shares = sizes::shares(&targets(groups, source, &usable).0, sizes);
+        let excess =
+            |(backend, share): (&BackendId, &Size)| Some((share.bytes.saturating_sub(*room.get(backend)?), *backend));
+        let Some((1.., full)) = shares.iter().filter_map(excess).max() else { break };
+        usable.retain(|backend| *backend != full);
+    }
+    usable
 }
 
 /// Keeps the tablet's backends that are usable. The tablets of one colocated bucket get the same new ones.

@@ -223,7 +223,8 @@ impl Request<'_> {
             return Err(Error::unavailable("Cannot restore lost tablets: no backend can take them; see SHOW BACKENDS"));
         }
         state.claim_database(db, source.snapshot.label(), Claim::Restore)?;
-        let (targets, rebuilds) = plan::targets(groups, source, &usable);
+        let room = sizes::rooms(backends, usable.iter().copied());
+        let (targets, rebuilds) = plan::targets(groups, source, &plan::with_room(groups, source, usable, sizes, &room));
         let shares = sizes::shares(&targets, sizes);
         sizes::check_room(backends, &shares)?;
         let tables: BTreeMap<&String, Vec<u64>> = targets

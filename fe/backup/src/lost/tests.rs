@@ -84,3 +84,24 @@ fn only_the_visible_version_from_this_cluster_is_a_rebuild() {
         assert_eq!((restored, rebuilds[0].is_exact), (vec![(stored, &[other][..])], remedy == Remedy::Rebuild));
     }
 }
+
+#[test]
+fn a_lost_tablet_is_rebuilt_on_another_backend_only_if_its_own_has_no_room() {
+    let (state, backends, table) = cluster();
+    let (partition, tablet) = table.tablets().next().unwrap();
+    let source = Source {
+        snapshot: SnapshotId::new("s", "2024-01-01-00-00-00").unwrap(),
+        manifests: Vec::new(),
+        at_ms: 700,
+        own: [partition.id.0].into(),
+        versions: [(tablet.id, Some(5))].into(),
+        former_ids: [(tablet.id, tablet.id)].into(),
+    };
+    let groups = plan::groups(&state, &[(&table, partition, tablet)], &source);
+    let sizes = [(tablet.id.0, crate::restore::submit::sizes::Size { bytes: 10, files: 1 })].into();
+    let usable = |room: [u64; 2]| {
+        plan::with_room(&[&groups[0]], &source, backends.to_vec(), &sizes, &backends.into_iter().zip(room).collect())
+    };
+    assert_eq!(tablet.replicas, backends[..1]);
+    assert_eq!((usable([10, 0]), usable([9, 10])), (backends.to_vec(), backends[1..].to_vec()));
+}

@@ -1,7 +1,7 @@
 //! COPY jobs, and what schedules with `copy_to` know about their second repository.
 
 use super::job::unknown;
-use super::{archive_copy, backup_log, job_condition, notification, successors};
+use super::{archive_copy, backup_log, job_condition, notification, successor_timeout};
 use crate::catalog::backup_log::{Entry, kind, outcome};
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO, CopyJob, CopySpec, GLOBAL_DB, ScheduleCopies};
 use crate::catalog::job::JobError;
@@ -45,7 +45,7 @@ pub(super) fn create(state: &mut State, spec: &CopySpec, now_ms: u64) -> Result<
     let schedule_name = spec.schedule.as_ref().and_then(|id| Some(state.schedules.get(id)?.spec.name.clone()));
     let job = CopyJob {
         id,
-        spec: CopySpec { timeout_s: successors::timeout_after(state, earlier, spec.timeout_s), ..spec.clone() },
+        spec: CopySpec { timeout_s: successor_timeout::timeout_after(state, earlier, spec.timeout_s), ..spec.clone() },
         source_name,
         target_name,
         schedule_name,

@@ -46,6 +46,7 @@ mod schedule_move;
 mod set_aside;
 mod slow_pass;
 mod standby;
+mod successor_timeout;
 mod successors;
 mod transaction;
 mod verify;

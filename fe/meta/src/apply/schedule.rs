@@ -352,7 +352,7 @@ fn announce_vanished(state: &mut State, id: &String, now_ms: u64) {
 fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result<Outcome> {
     let database = state.databases.get(&backup.db).ok_or_else(stale)?.name.clone();
     let earlier = queued(known(state, id)?, &database, ticket)?.job;
-    let timeout_s = super::successors::timeout_after(state, earlier, backup.timeout_s);
+    let timeout_s = super::successor_timeout::timeout_after(state, earlier, backup.timeout_s);
     let Outcome::Created(job) = create_backup(state, backup)? else {
         return Err(Error::bug("a new backup job has no id"));
     };

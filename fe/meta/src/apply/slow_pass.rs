@@ -1,6 +1,6 @@
 //! Lets a schedule's verification keep its position, and sizes its jobs by what they can read in their time.
 
-use super::successors::timeout_after;
+use super::successor_timeout::timeout_after;
 use crate::catalog::long_jobs::{Pace, SlowPass};
 use crate::catalog::schedule::VERIFY_EVERY;
 use crate::catalog::verify::{Share, VerifyJob};

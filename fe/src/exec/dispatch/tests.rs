@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
 /// One for each variant, in their order. Only an executor can find out that `missing` does not exist.
-const STATEMENTS: [&str; 17] = [
+const STATEMENTS: [&str; 18] = [
     "DROP DATABASE missing",
     "SHOW RECOVERY POINTS ON missing",
     "PAUSE COPY ON missing",
@@ -31,6 +31,7 @@ const STATEMENTS: [&str; 17] = [
     "RUN BACKUP SCHEDULE missing PROPERTIES ('wait' = 'true')",
     "ADMIN EXPORT METADATA",
     "ADMIN CONFIRM METADATA EXPORT",
+    "ALTER JOB 7 SET ('timeout' = 'missing')",
 ];
 
 fn leading_name(text: &str) -> String {

@@ -27,9 +27,8 @@ const MAX_DURATION: f64 = 1.5;
 const MAX_TRAFFIC: f64 = 1.15;
 /// What a fault may add: the packs that three backends have in flight.
 const TRAFFIC_PER_FAULT: f64 = 0.1;
-/// A pass is spread over `verify_every`. Its first job may be lost, because it tells how fast the link is.
+/// A pass is spread over `verify_every`, even if the link is faster.
 const PASS_MS: u64 = 7 * DAY_MS;
-const PASS_TRAFFIC: f64 = MAX_TRAFFIC + 0.45;
 const POLL_MS: u64 = 3_000;
 
 struct Run {
@@ -105,24 +104,39 @@ impl Run {
         outcome
     }
 
-    /// Waits until `is_done`. `limits` are the time that the work should take, and its traffic on `link` without faults.
+    /// The time that the link allows for the database, and its size by now.
+    fn database(&self) -> (u64, u64) {
+        (LINK_MS, (self.data_bytes as f64 * self.site.growth()) as u64)
+    }
+
+    /// The same for a pass over all packs of the copy, which include earlier versions of the rows and the archive.
+    fn pass(&self) -> (u64, u64) {
+        let objects = bucket::named("offsite").list("");
+        let bytes = objects.iter().filter(|object| object.path.contains("/packs/")).map(|object| object.bytes).sum();
+        (PASS_MS.max(LINK_MS * bytes / self.data_bytes), bytes)
+    }
+
+    /// Waits until `is_done`. `work` gives the time that it should take, and its bytes on `link`.
     async fn measure(
         &self,
         what: &str,
         link: &Link,
-        limits: (u64, f64),
+        work: fn(&Run) -> (u64, u64),
         mut is_done: impl AsyncFnMut() -> Result<bool>,
     ) -> Result<()> {
         let (site, moved) = (&self.site, || link.moved_bytes.load(Ordering::Relaxed));
         let (began_ms, before, faults, lost_ms) = (events::now(), moved(), site.faults.get(), site.lost_ms.get());
         loop {
             let (has_ended, faults) = (is_done().await?, site.faults.get() - faults);
-            let duration = (events::now() - began_ms) as f64 / limits.0 as f64;
-            let traffic = (moved() - before) as f64 / (self.data_bytes as f64 * site.growth());
+            let (allowed_ms, bytes) = work(self);
+            let duration = (events::now() - began_ms) as f64 / allowed_ms as f64;
+            let traffic = (moved() - before) as f64 / bytes as f64;
             let figures = format!("{what}: {duration:.2} x the time, {traffic:.2} x the bytes, with {faults} faults");
-            let excused = (site.lost_ms.get() - lost_ms) as f64 / limits.0 as f64;
+            let excused = (site.lost_ms.get() - lost_ms) as f64 / allowed_ms as f64;
             ensure!(duration <= MAX_DURATION + excused, "duration: {figures}");
-            ensure!(traffic <= limits.1 + TRAFFIC_PER_FAULT * faults as f64, "traffic: {figures}");
+            // Drills and the verification of new packs read beside a pass, and keep the link busy until it ends.
+            let max_traffic = if allowed_ms >= PASS_MS { MAX_DURATION } else { MAX_TRAFFIC };
+            ensure!(traffic <= max_traffic + TRAFFIC_PER_FAULT * faults as f64, "traffic: {figures}");
             if has_ended {
                 trace::note(format_args!("{figures}"));
                 trace::count(figures);
@@ -144,17 +158,16 @@ impl Run {
             ensure!(has_snapshot("safe") || !is_safe, "health: there is no snapshot yet, but {rows:?}");
             Ok(has_snapshot("safe"))
         };
-        self.measure("the first backup", &safe.uplink, (LINK_MS, MAX_TRAFFIC), is_backed_up).await?;
+        self.measure("the first backup", &safe.uplink, Run::database, is_backed_up).await?;
         ensure!(has_shown_progress, "health: it never said how far the first backup was");
-        self.measure("the first copy", &offsite.uplink, (LINK_MS, MAX_TRAFFIC), async || Ok(has_snapshot("offsite")))
-            .await?;
+        self.measure("the first copy", &offsite.uplink, Run::database, async || Ok(has_snapshot("offsite"))).await?;
         let mut unread = packs("offsite");
         let is_read = async || {
             let reads = lock(&offsite.reads).clone();
             unread.retain(|pack| !reads.contains_key(pack) && offsite.stat(pack).is_ok());
             Ok(unread.is_empty())
         };
-        self.measure("a verification of the copy", &offsite.downlink, (PASS_MS, PASS_TRAFFIC), is_read).await?;
+        self.measure("a verification of the copy", &offsite.downlink, Run::pass, is_read).await?;
         // The last rows reach the second repository with the archive or with the next runs.
         self.site.is_loading.set(false);
         events::sleep(DAY_MS).await;
@@ -165,6 +178,6 @@ impl Run {
         sql.run("CREATE REPOSITORY offsite WITH S3 ON LOCATION 's3://offsite'").await?;
         sql.run("RESTORE ALL DATABASES FROM offsite").await?;
         let is_restored = async || Ok(sql.rows("SHOW TABLES FROM shop").await.is_ok_and(|tables| !tables.is_empty()));
-        self.measure("the recovery", &bucket::named("offsite").downlink, (LINK_MS, MAX_TRAFFIC), is_restored).await
+        self.measure("the recovery", &bucket::named("offsite").downlink, Run::database, is_restored).await
     }
 }
