@@ -179,6 +179,7 @@ fn write(
         return Ok(None);
     }
     let files = inputs.iter().flat_map(|rowset| &rowset.files);
+    tablet.disk().make_room(files.clone().map(|file| file.bytes).sum());
     // A tombstone is needed while older rows exist. With a sequence column it also hides rows that are loaded later.
     let has_older = meta.rowsets.iter().any(|rowset| rowset.to < inputs[0].from && !rowset.files.is_empty());
     let keeps_tombstones = has_older || meta.schema.sequence().is_some();

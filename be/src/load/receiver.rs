@@ -208,6 +208,7 @@ fn write_runs(writer: &mut SenderWriter, work: Vec<(u64, Vec<RecordBatch>)>) -> 
         tombstone::align(&mut batches)?;
         let Some(first) = batches.first() else { continue };
         let path = writer.dir(tablet)?.join(format!("{}.run", uuid::Uuid::new_v4().simple()));
+        writer.make_room(batches.iter().map(RecordBatch::get_array_memory_size).sum());
         let file = File::create(&path).context(|| format!("create {}", path.display()))?;
         let write = || {
             let mut stream = StreamWriter::try_new_buffered(file, first.schema_ref())?;
@@ -235,8 +236,10 @@ fn from_ipc(error: ArrowError) -> Error {
 
 /// Write one file per tablet, several at a time.
 fn write_files(writer: &mut SenderWriter, schema: &Schema, memory: &LoadMemory, work: Work) -> Result<()> {
+    let bytes = work.iter().map(|(_, buffer)| buffer.total).sum();
     let with_dir = |(tablet, buffer): (u64, Buffer)| writer.dir(tablet).map(|dir| (tablet, dir, Mutex::new(buffer)));
     let work: Vec<(u64, PathBuf, Mutex<Buffer>)> = work.into_iter().map(with_dir).collect::<Result<_>>()?;
+    writer.make_room(bytes);
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(work.len());
     let (next, done) = (AtomicUsize::new(0), Mutex::new(Ok::<Vec<(u64, DataFile)>, Error>(Vec::new())));
     let write = || {

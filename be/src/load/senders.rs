@@ -157,6 +157,11 @@ impl SenderWriter {
         state.writer.as_mut().ok_or_else(|| Error::bug("a load was staged while a sender was writing"))?.dir(tablet)
     }
 
+    /// Call after [`SenderWriter::dir`], with the size of the rows that are about to be written. Blocking.
+    pub(super) fn make_room(&self, bytes: usize) {
+        sync::lock(&self.shared.state).writer.iter().for_each(|writer| writer.make_room(bytes as u64));
+    }
+
     pub(super) fn add(&mut self, tablet: u64, file: DataFile) {
         self.files.push((tablet, file));
     }

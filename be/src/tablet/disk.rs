@@ -145,7 +145,7 @@ impl Disk {
         available.saturating_sub(reserve(total))
     }
 
-    /// Frees the space that running loads and compactions may need before the next check.
+    /// Frees some space beyond the reserve, for writers that do not know their size.
     pub(super) fn make_headroom(&self) {
         if self.kept.bytes() > 0 {
             self.make_room(reserve(self.space().0).max(1));

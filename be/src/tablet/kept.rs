@@ -66,3 +66,25 @@ impl Disk {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::DataDir;
+
+    #[test]
+    fn kept_tablets_count_as_free_and_the_oldest_go_when_the_space_is_needed() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::open(&DataDir { capacity_bytes: Some(1_000_000), path: dir.path().to_owned() }).unwrap();
+        let (empty_room, path) = (disk.room(), |job| disk.layout().kept_tablet(job, 5));
+        for job in [2, 1] {
+            std::fs::create_dir_all(path(job)).unwrap();
+            disk.keep_tablet(job, 5, &path(job), 400_000).unwrap();
+        }
+        assert_eq!((disk.room(), disk.space().1), (empty_room, 200_000));
+        for (needed, left) in [(100_000, [true, true]), (300_000, [false, true]), (900_000, [false, false])] {
+            disk.make_room(needed);
+            assert_eq!([1, 2].map(|job| path(job).exists()), left, "{needed}");
+        }
+    }
+}

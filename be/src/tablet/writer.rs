@@ -41,6 +41,11 @@ impl LoadWriter {
         Ok(disk.layout().staged_tablet(self.transaction, tablet))
     }
 
+    /// Removes kept downloads from the load's disks until each has room for `bytes`.
+    pub(crate) fn make_room(&self, bytes: u64) {
+        self.load.values().for_each(|tablet| tablet.disk.make_room(bytes));
+    }
+
     /// Fail if the tablet has too many rowsets, as loads that outpace compaction slow down every read. Restored rowsets
     /// are exempt: a standby cannot compact before its first load, and the archive gives one for each commit.
     fn check_rowsets(&self, tablet: u64) -> Result<()> {

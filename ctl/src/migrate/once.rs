@@ -6,7 +6,7 @@
 use super::command::{Command, Planned};
 use super::compare::Compared;
 use super::progress::{self, JobStats, JobStatus, Next, State, Step, TableBeforeBackup};
-use super::side::{Cluster, default_if_dropped};
+use super::side::{Attempts, Cluster, default_if_dropped};
 use super::{check, database, plan, preview, probe, properties, snapshot};
 use crate::client::{self, seconds_now};
 use crate::sql::properties_clause;
@@ -108,8 +108,8 @@ impl<'a> Run<'a> {
     /// Run the remaining steps, up to the end of the restore.
     async fn advance(&mut self, state: &mut State) -> Result<()> {
         if state.step == Step::BackingUp {
-            let mut best_bytes = 0;
-            while !self.back_up(state, &mut best_bytes).await? {}
+            let mut attempts = Attempts::default();
+            while !self.back_up(state, &mut attempts).await? {}
             self.record_step(state, Step::BackedUp)?;
         }
         if state.step == Step::BackedUp {
@@ -118,8 +118,8 @@ impl<'a> Run<'a> {
             self.record_step(state, Step::Restoring)?;
         }
         if state.step == Step::Restoring {
-            let mut best_bytes = 0;
-            while !self.restore(state, &mut best_bytes).await? {}
+            let mut attempts = Attempts::default();
+            while !self.restore(state, &mut attempts).await? {}
             self.add_properties(&state.request.database).await?;
             self.record_step(state, Step::Restored)?;
         }
@@ -131,7 +131,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns false if another job must continue this one; see [`Cluster::follow_attempt`].
-    async fn back_up(&mut self, state: &mut State, best_bytes: &mut u64) -> Result<bool> {
+    async fn back_up(&mut self, state: &mut State, attempts: &mut Attempts) -> Result<bool> {
         let (database, label) = (state.request.database.clone(), state.label.clone());
         let repository = state.request.repository.clone();
         let show = client::show_backup(&database, &label);
@@ -156,7 +156,7 @@ impl<'a> Run<'a> {
                 .await?;
         }
         if next != Next::Continue || seen == JobStatus::Finished {
-            let Some(ended) = self.source.follow_attempt(&show, "backup", best_bytes).await? else { return Ok(false) };
+            let Some(ended) = self.source.follow_attempt(&show, "backup", attempts).await? else { return Ok(false) };
             state.backup = Some(JobStats::of(&ended));
         }
         let timestamp = self.source.snapshot(&repository, &label).await?;
@@ -186,7 +186,7 @@ impl<'a> Run<'a> {
     }
 
     /// Like [`Run::back_up`].
-    async fn restore(&mut self, state: &mut State, best_bytes: &mut u64) -> Result<bool> {
+    async fn restore(&mut self, state: &mut State, attempts: &mut Attempts) -> Result<bool> {
         let label = &state.label;
         let there = self.tables_at_target(state).await?;
         let show = show_restore(state);
@@ -200,7 +200,7 @@ impl<'a> Run<'a> {
                 )));
             }
         }
-        let Some(ended) = self.target.follow_attempt(&show, "restore", best_bytes).await? else { return Ok(false) };
+        let Some(ended) = self.target.follow_attempt(&show, "restore", attempts).await? else { return Ok(false) };
         state.restore = Some(JobStats::of(&ended));
         Ok(true)
     }

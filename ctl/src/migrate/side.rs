@@ -43,6 +43,15 @@ pub(super) struct Cluster {
     pub(super) sees_repository: Arc<OnceCell<bool>>,
 }
 
+/// What the jobs that have timed out tell the next one.
+#[derive(Default)]
+pub(super) struct Attempts {
+    /// How far the best one has come.
+    best_bytes: u64,
+    /// Set once a job has got no further than an earlier one.
+    timeout_s: Option<u64>,
+}
+
 impl Cluster {
     /// Connects on the first statement.
     pub(super) fn new(role: &'static str, login: Login, args: &MigrateArgs) -> Cluster {
@@ -87,21 +96,36 @@ impl Cluster {
         self.follow_rows(show, what, &mut |_| {}).await
     }
 
-    /// Like [`Cluster::follow`], but returns `None` if the job has timed out after getting further than `best_bytes`, which it
-    /// updates. The caller then sends the statement again, and the cluster continues the job's work.
-    pub(super) async fn follow_attempt(&mut self, show: &str, what: &str, best_bytes: &mut u64) -> Result<Option<Row>> {
-        let (before, mut has_timed_out) = (*best_bytes, false);
-        let mut watch = |row: &Row| {
-            *best_bytes = row.get("BytesDone").parse().unwrap_or(0).max(*best_bytes);
-            has_timed_out = row.get("Status").starts_with("[TIMEOUT");
-        };
-        match self.follow_rows(show, what, &mut watch).await {
-            Err(_) if has_timed_out && *best_bytes > before => {
-                self.tell(&format!("the {what} has reached its timeout; continuing it in another job"));
-                Ok(None)
-            }
-            ended => ended.map(Some),
+    /// Like [`Cluster::follow`], but returns `None` if the job has timed out while it was working. The caller then sends the
+    /// statement again, and the cluster continues the job's work.
+    pub(super) async fn follow_attempt(
+        &mut self,
+        show: &str,
+        what: &str,
+        earlier: &mut Attempts,
+    ) -> Result<Option<Row>> {
+        let mut can_raise = true;
+        if let Some(seconds) = earlier.timeout_s {
+            let job = self.query(show).await?.pop().map(|row| row.get("JobId").to_owned()).unwrap_or_default();
+            can_raise = self.query(&format!("ALTER JOB {job} SET (\"timeout\" = \"{seconds}\")")).await.is_ok();
         }
+        let (before, mut was_running, mut expired_s) = (earlier.best_bytes, false, None);
+        let mut watch = |row: &Row| {
+            earlier.best_bytes = row.get("BytesDone").parse().unwrap_or(0).max(earlier.best_bytes);
+            match row.get("Status").starts_with("[TIMEOUT") {
+                true => expired_s = row.get("Timeout").parse::<u64>().ok(),
+                false => was_running = row.get("Activity") == "RUNNING",
+            }
+        };
+        let ended = self.follow_rows(show, what, &mut watch).await;
+        match expired_s.filter(|_| ended.is_err()) {
+            Some(_) if earlier.best_bytes > before => {}
+            // One file may take longer than the timeout.
+            Some(seconds) if was_running && can_raise => earlier.timeout_s = Some(seconds.saturating_mul(2)),
+            _ => return ended.map(Some),
+        }
+        self.tell(&format!("the {what} has reached its timeout; continuing it in another job"));
+        Ok(None)
     }
 
     async fn follow_rows(&mut self, show: &str, what: &str, watch: &mut (dyn FnMut(&Row) + Send)) -> Result<Row> {

@@ -13,8 +13,8 @@ fn owner(job: PackPrefix) -> Owner {
 
 impl Repository {
     /// Replaces the lease `name` of a backup that has ended without a snapshot, so that its uploads stay. Returns the size of its
-    /// packs. `None` if they cannot be kept: there are none, the lease is gone, or the job has written its info.
-    pub async fn keep_uploads(&self, name: &str, lease: &Lease) -> Result<Option<u64>> {
+    /// packs, and the newest of their modification times. `None` if they cannot be kept: there are none, the lease is gone, or the job has written its info.
+    pub async fn keep_uploads(&self, name: &str, lease: &Lease) -> Result<Option<(u64, u64)>> {
         let Some(NewSnapshot { snapshot, pack_prefix }) = &lease.writes else {
             return Err(Error::bug(format!("the lease '{name}' is not that of a backup")));
         };
@@ -30,7 +30,11 @@ impl Repository {
             let metas = own.iter().filter(|found| found.object.kind == ObjectKind::Meta);
             self.delete_all(metas.map(|found| self.layout.path_of(snapshot, &found.object)).collect()).await?;
         }
-        Ok(Some(packs.values().map(|stat| stat.bytes).sum()))
+        Ok(packs
+            .values()
+            .map(|stat| stat.modified_ms)
+            .max()
+            .map(|ms| (packs.values().map(|stat| stat.bytes).sum(), ms)))
     }
 
     /// Deletes the uploads of an interrupted backup, except the packs that snapshots or other leases need. `remover` must list

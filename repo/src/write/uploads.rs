@@ -12,15 +12,16 @@ use crate::repository::objects::unless_transient;
 use crate::write::references::{References, Usage};
 use crate::write::spool::{RecordSpool, Spooled};
 use coffer_stdx::Result;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
 /// The newest record of each tablet that interrupted backups have uploaded in whole or in part.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Uploads {
-    /// The jobs whose leases are in force. No other job's packs are offered.
-    jobs: BTreeSet<PackPrefix>,
+    /// The jobs whose leases are in force, each with the time of its newest pack as [`Repository::keep_uploads`] gave it. No
+    /// other job's packs are offered, and none that was written later.
+    jobs: BTreeMap<PackPrefix, u64>,
     spool: RecordSpool,
     records: HashMap<u64, Spooled>,
     references: References,
@@ -30,7 +31,7 @@ pub struct Uploads {
 
 impl Uploads {
     /// Prepares to collect the uploads of `jobs`. Records that exceed a few MiB go to a temporary file in `dir`.
-    pub fn new(jobs: BTreeSet<PackPrefix>, dir: PathBuf) -> Uploads {
+    pub fn new(jobs: BTreeMap<PackPrefix, u64>, dir: PathBuf) -> Uploads {
         Uploads { jobs, spool: RecordSpool::new(dir), ..Uploads::default() }
     }
 
@@ -45,7 +46,7 @@ impl Uploads {
 
     async fn keep(&mut self, record: &TabletRecord) -> Result<Spooled> {
         for file in record.files() {
-            if let Some(pack) = file.pack_id().ok().filter(|pack| self.jobs.contains(&pack.prefix())) {
+            if let Some(pack) = file.pack_id().ok().filter(|pack| self.jobs.contains_key(&pack.prefix())) {
                 let end = file.offset.saturating_add(file.length);
                 self.references.add(pack, Usage { bytes: file.length, is_metadata: false, end });
             }
@@ -102,13 +103,17 @@ impl Repository {
         Ok(())
     }
 
-    /// Finds the packs of `uploads` that may be reused: not missing, truncated, damaged, about to be deleted, or in too weak an
+    /// Finds the packs of `uploads` that may be reused: not missing, truncated, overwritten, damaged, about to be deleted, or in too weak an
     /// Object Lock mode.
     pub async fn check_uploads(&self, uploads: &mut Uploads) -> Result<()> {
         let (known, referenced) = (self.unusable_objects().await?, &uploads.references);
         let stored = self.packs_of(&referenced.jobs()).await?;
         let unusable = referenced.unusable(&known, &stored);
-        let whole = Vec::from_iter(referenced.packs.keys().copied().filter(|pack| !unusable.contains(pack)));
+        let is_unchanged =
+            |pack: &PackId| stored.get(pack).map(|stat| stat.modified_ms) <= uploads.jobs.get(&pack.prefix()).copied();
+        let whole = Vec::from_iter(
+            referenced.packs.keys().copied().filter(|pack| !unusable.contains(pack) && is_unchanged(pack)),
+        );
         let weak = self.weakly_locked(whole.clone()).await?;
         let sized = whole.into_iter().filter_map(|pack| Some((pack, stored.get(&pack)?.bytes)));
         uploads.usable = sized.filter(|(pack, _)| !weak.contains(pack)).collect();

@@ -40,14 +40,15 @@ async fn wait_until_empty(db: &Database<'_>) -> Outcome {
 }
 
 #[tokio::test]
-async fn a_backup_reuses_the_uploads_of_one_that_timed_out_unless_their_rows_were_erased() -> Outcome {
+async fn a_backup_reuses_the_uploads_of_one_that_timed_out_unless_they_were_changed_or_their_rows_erased() -> Outcome {
     let site = Site::small().await?;
-    let (mut kept, mut erased, mut unwanted) =
-        (site.database("kept").await?, site.database("erased").await?, site.database("unwanted").await?);
-    for db in [&mut kept, &mut erased, &mut unwanted] {
+    let (mut kept, mut erased) = (site.database("kept").await?, site.database("erased").await?);
+    let (mut changed, mut unwanted) = (site.database("changed").await?, site.database("unwanted").await?);
+    for db in [&mut kept, &mut erased, &mut changed, &mut unwanted] {
         db.load("t", 3).await?;
     }
-    time_out(&[&kept, &erased, &unwanted], |to| format!("BACKUP SNAPSHOT first TO {to}"), "SAVE_META").await?;
+    time_out(&[&kept, &erased, &changed, &unwanted], |to| format!("BACKUP SNAPSHOT first TO {to}"), "SAVE_META")
+        .await?;
 
     assert_eq!(kept.sql().query("SHOW SNAPSHOT ON kept").await?.len(), 0);
     eventually("PRUNE names the interrupted job", TIMEOUT, || async {
@@ -73,6 +74,14 @@ async fn a_backup_reuses_the_uploads_of_one_that_timed_out_unless_their_rows_wer
     erased.wait_for_leases(0).await?;
     assert!(erased.files("packs").is_disjoint(&with_erased_row));
     erased.check_restore("second").await?;
+
+    for pack in changed.files("packs") {
+        let mut bytes = std::fs::read(&pack)?;
+        bytes[100] ^= 1;
+        std::fs::write(pack, bytes)?;
+    }
+    assert_eq!(changed.backup("second", "").await?.reused, 0);
+    changed.check_restore("second").await?;
 
     unwanted.run("CANCEL BACKUP").await?;
     wait_until_empty(&unwanted).await?;

@@ -8,7 +8,7 @@ use crate::migrate::accounts;
 use crate::migrate::database::{self, Properties, STANDBY_OWNER, STANDBY_SNAPSHOT, get};
 use crate::migrate::plan::{Request, size};
 use crate::migrate::progress::JobStats;
-use crate::migrate::side::random_id;
+use crate::migrate::side::{Attempts, random_id};
 use crate::sql::Row;
 use coffer_stdx::{Error, Result};
 use serde::Serialize;
@@ -133,10 +133,10 @@ impl Link {
     async fn back_up(&mut self) -> Result<Row> {
         let (name, label, repository) = (&self.request.database, &self.latest_label, &self.request.repository);
         let backup = format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}`");
-        let (show, mut best_bytes) = (client::show_backup(name, label), 0);
+        let (show, mut attempts) = (client::show_backup(name, label), Attempts::default());
         loop {
             self.source.start_backup(name, &backup, &[("type", "incremental")]).await?;
-            if let Some(row) = self.source.follow_attempt(&show, "backup", &mut best_bytes).await? {
+            if let Some(row) = self.source.follow_attempt(&show, "backup", &mut attempts).await? {
                 return Ok(row);
             }
         }
@@ -156,10 +156,10 @@ impl Link {
         properties.insert(STANDBY_OWNER.to_owned(), get(standby, STANDBY_OWNER).to_owned());
         let restore =
             format!("RESTORE SNAPSHOT `{name}`.`{label}` FROM `{repository}`{}", database::clause(&properties));
-        let (show, mut best_bytes) = (client::show_restore(name, label), 0);
+        let (show, mut attempts) = (client::show_restore(name, label), Attempts::default());
         loop {
             self.target.start_job(name, &restore).await?;
-            if let Some(row) = self.target.follow_attempt(&show, "restore", &mut best_bytes).await? {
+            if let Some(row) = self.target.follow_attempt(&show, "restore", &mut attempts).await? {
                 return Ok(row);
             }
         }

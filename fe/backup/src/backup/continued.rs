@@ -111,7 +111,8 @@ async fn collect(job: &JobContext) -> Result<Arc<Uploads>> {
     }
     let (record, live) = (record_of(job)?, job.context.live_backends().await);
     let repository = job.open_for_lease(record.repository).await?;
-    let prefixes = leased.iter().map(|(_, one)| one.pack_prefix.parse()).collect::<Result<_>>()?;
+    let prefixes =
+        leased.iter().map(|(_, one)| Ok((one.pack_prefix.parse()?, one.newest_ms))).collect::<Result<_>>()?;
     let mut uploads = Uploads::new(prefixes, job.context.config.meta_dir.clone());
     for (earlier, one) in &leased {
         read_finished(&repository, one, &mut uploads).await?;

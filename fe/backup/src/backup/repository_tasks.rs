@@ -88,7 +88,7 @@ async fn keep_uploads(job: &JobContext, repository: &Repository, own_lease: &Job
         }
         saved => saved?,
     };
-    let change = saved.map_or(JobChange::Discard, |bytes| JobChange::Saved { bytes });
+    let change = saved.map_or(JobChange::Discard, |(bytes, newest_ms)| JobChange::Saved { bytes, newest_ms });
     job.context.propose(Extension::Job { job: job.id, change }).await.map(|_| saved.is_some())
 }
 

@@ -68,7 +68,7 @@ impl JobKind for Copying {
 
     fn extent(&self, _: JobId, _: &State, _: &JobProgress) -> Option<Extent> {
         let CopyProgress { bytes: done, total_bytes: total, .. } = *self.progress.borrow();
-        (total > 0).then_some(Extent { done, total })
+        Some(Extent { done, total })
     }
 
     /// The task takes the leases, once it knows the snapshots. A paused job has those of an earlier leader.

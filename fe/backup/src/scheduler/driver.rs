@@ -248,7 +248,7 @@ impl Driver {
         let pace = extent.map(|extent| self.job.pace_meter().overall(extent, facts.now_ms));
         // A file that takes longer than the timeout may show no progress at all.
         let is_working =
-            job.stall.is_none() && progress.tasks.values().any(|task| task.running && task.error.is_none());
+            job.stall.is_none() && self.memory.tasks.values().any(|task| task.running && task.error.is_none());
         let pace = pace.filter(|pace| is_working || pace.bytes_per_second > 0 || job.pace.is_some());
         let change = JobChange::TimedOut { timeout_s: job.timeout_s, error, pace };
         Some(Extension::Job { job: job.id, change }.at(facts.now_ms))

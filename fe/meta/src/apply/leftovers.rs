@@ -73,6 +73,7 @@ fn uploads(job: &BackupJob) -> Option<Uploads> {
         backends,
         versions: job.loaded_partitions().map(|(_, partition)| (partition.id, partition.visible_version)).collect(),
         saved_bytes: None,
+        newest_ms: 0,
     })
 }
 
@@ -132,10 +133,10 @@ pub(super) fn after_cleanup(state: &mut State, id: JobId) {
     }
 }
 
-pub(super) fn saved(state: &mut State, id: JobId, bytes: u64) {
+pub(super) fn saved(state: &mut State, id: JobId, bytes: u64, newest_ms: u64) {
     let leftover = state.resilience.long_jobs.leftovers.get_mut(&id).filter(|one| !one.is_discarded);
     if let Some(Work::Uploads(uploads)) = leftover.map(|one| &mut one.work) {
-        uploads.saved_bytes = Some(bytes);
+        (uploads.saved_bytes, uploads.newest_ms) = (Some(bytes), newest_ms);
         state.job_conditions.get_or_default(id).was_kept = true;
     }
 }

@@ -13,6 +13,9 @@ use crate::jobs::{JobMut, JobRef};
 use crate::state::State;
 use coffer_proto::ids::JobId;
 
+const BY_SCHEDULE: &str = "The schedule's next job continues it";
+const BY_RECOVERY: &str = "Another job continues it";
+
 pub(super) fn change(state: &mut State, id: JobId, change: &JobChange, now_ms: u64) -> Result<Outcome> {
     match change {
         JobChange::Pace(pace) => {
@@ -24,7 +27,7 @@ pub(super) fn change(state: &mut State, id: JobId, change: &JobChange, now_ms: u
         JobChange::TimedOut { error, pace: Some(pace), .. } => timed_out(state, id, error, *pace, now_ms)?,
         JobChange::TimedOut { error, pace: None, .. } => end(state, id, error, now_ms)?,
         JobChange::Continue => return continue_restore(state, id, now_ms),
-        JobChange::Saved { bytes } => leftovers::saved(state, id, *bytes),
+        JobChange::Saved { bytes, newest_ms } => leftovers::saved(state, id, *bytes, *newest_ms),
         JobChange::Discard => leftovers::discard(state, id),
         JobChange::Abandon => abandon(state, id),
         JobChange::Forget => drop(state.resilience.long_jobs.leftovers.remove(&id)),
@@ -66,7 +69,10 @@ fn timed_out(state: &mut State, id: JobId, error: &JobError, pace: Pace, now_ms:
     let timeout_s = check_active(state, id)?;
     state.resilience.long_jobs.paces.insert(id, pace);
     let Some(sequel) = sequel(state, id) else {
-        let hint = "Run the statement again within 7 days to continue it";
+        let hint = match state.resilience.copies.contains_key(&id) {
+            true => "Run the statement again to continue it; the packs that have arrived stay until the next PRUNE",
+            false => "Run the statement again within 7 days to continue it",
+        };
         let resumes =
             state.job_summary(id).is_some_and(|job| job.kind.family() != Kind::Verify && job.parent.is_none());
         return end(state, id, &if resumes { with_text(error, hint) } else { error.clone() }, now_ms);
@@ -126,7 +132,7 @@ impl State {
 /// What will continue the job, if Coffer does that by itself.
 fn sequel(state: &State, id: JobId) -> Option<&'static str> {
     let schedule = match state.job(id) {
-        Some(JobRef::Restore(job)) => return is_recovery_without_timeout(job).then_some("Another job continues it"),
+        Some(JobRef::Restore(job)) => return is_recovery_without_timeout(job).then_some(BY_RECOVERY),
         Some(JobRef::Backup(job)) => {
             let schedule = state.schedules.get(&job.schedule.as_ref()?.id)?;
             let is_current = schedule.targets.values().any(|target| target.job == Some(id));
@@ -135,7 +141,7 @@ fn sequel(state: &State, id: JobId) -> Option<&'static str> {
         Some(JobRef::Verify(job)) => state.schedules.get(job.schedule()?).filter(|found| found.spec.verifies()),
         None => state.schedules.get(state.resilience.copies.get(&id)?.spec.schedule.as_ref()?),
     };
-    schedule.map(|_| "The schedule's next job continues it")
+    schedule.map(|_| BY_SCHEDULE)
 }
 
 fn is_recovery_without_timeout(job: &RestoreJob) -> bool {
@@ -155,7 +161,8 @@ fn queue_run(state: &mut State, id: JobId) {
 
 fn abandon(state: &mut State, id: JobId) {
     leftovers::discard(state, id);
-    if state.restores.get(&id).is_some_and(|job| !job.cleaned) {
+    if let Some(job) = state.restores.get_mut(&id).filter(|job| !job.cleaned) {
+        withdraw(&mut job.error, BY_RECOVERY, "CANCEL RESTORE has removed its downloads");
         take_successor_timeout(state, id);
     }
     let schedule = state.backups.get(&id).and_then(|job| Some(job.schedule.as_ref()?.id.clone()));
@@ -164,8 +171,16 @@ fn abandon(state: &mut State, id: JobId) {
     if let Some(target) = schedule.targets.values_mut().find(|target| target.job == Some(id)) {
         target.ticket = None;
         take_successor_timeout(state, id);
+        if let Some(job) = state.backups.get_mut(&id) {
+            withdraw(&mut job.error, BY_SCHEDULE, "CANCEL BACKUP has removed its uploads");
+        }
         super::schedule::record_outcome(state, id);
     }
+}
+
+/// Replaces the `promise` of a successor in a job's error.
+fn withdraw(error: &mut Option<JobError>, promise: &str, reason: &str) {
+    error.iter_mut().for_each(|error| error.message = error.message.replace(promise, reason));
 }
 
 /// If the successor cannot start, the restore counts as failed.

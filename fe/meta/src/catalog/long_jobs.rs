@@ -86,6 +86,8 @@ pub struct Uploads {
     pub versions: BTreeMap<PartitionId, u64>,
     /// The size of the job's packs. `None` until its cleanup has prolonged its lease.
     pub saved_bytes: Option<u64>,
+    /// When the newest of them was written, by the storage's clock. A pack with a later time has been overwritten.
+    pub newest_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

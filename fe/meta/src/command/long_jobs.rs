@@ -24,6 +24,8 @@ pub enum JobChange {
     /// The lease of an interrupted backup protects its packs, which have this size.
     Saved {
         bytes: u64,
+        /// See [`Uploads::newest_ms`](crate::catalog::long_jobs::Uploads::newest_ms).
+        newest_ms: u64,
     },
     /// The job's leftovers are to be removed.
     Discard,

@@ -93,6 +93,11 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
     }
     let lingering = lingering(&plans);
     drop((registration, evidence, plans));
+    // No lease keeps the packs that the next copy job continues from. Its end is followed by another pass.
+    let last_copy = destination.copies.and_then(|copies| destination.state.job_summary(copies.job?)?.error);
+    if last_copy.is_some_and(|error| error.kind == ErrorKind::Timeout.name()) {
+        return Ok(());
+    }
     // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
     match removal::prune_with(context, record, false, lingering).await?.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),

@@ -33,7 +33,7 @@ fn cancel(sample: &mut Sample, job: JobId, kind: ErrorKind) {
 }
 
 fn save(sample: &mut Sample, job: JobId, bytes: u64) {
-    sample.ok(&job_change(job, JobChange::Saved { bytes }));
+    sample.ok(&job_change(job, JobChange::Saved { bytes, newest_ms: 1 }));
     sample.ok(&Command::JobCleaned { job });
 }
 
@@ -220,7 +220,8 @@ fn an_operator_can_call_off_a_successor() {
     let job = start_run(&mut sample);
     time_out(&mut sample, job, Some(300));
     sample.ok(&job_change(job, JobChange::Abandon));
-    assert!(target(&sample).ticket.is_none() && target(&sample).error.is_some() && !sample.state.needs_leftover(job));
+    assert!(target(&sample).ticket.is_none() && !sample.state.needs_leftover(job));
+    assert!(target(&sample).error.as_ref().unwrap().message.ends_with("CANCEL BACKUP has removed its uploads"));
 }
 
 #[test]

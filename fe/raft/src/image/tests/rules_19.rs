@@ -15,7 +15,7 @@ fn sample_with_leftovers() -> State {
     };
     let error = JobError { kind: "TIMEOUT".to_owned(), message: "late".to_owned() };
     change(&mut state, first.id, JobChange::TimedOut { timeout_s: 600, error, pace: Some(Pace::new(3, 10, 1)) });
-    change(&mut state, first.id, JobChange::Saved { bytes: 2 });
+    change(&mut state, first.id, JobChange::Saved { bytes: 2, newest_ms: 250 });
     let next = NewBackup { label: "next".to_owned(), ..backup(first.db, first.repository) };
     let next = coffer_proto::ids::JobId(created(&mut state, &Command::CreateBackup(next)));
     change(&mut state, next, JobChange::Pace(Pace::new(4, 10, 1)));
