@@ -41,7 +41,7 @@ fn memory_bytes() -> u64 {
 /// Builds a heartbeat. Blocking: queries the disks.
 pub fn heartbeat(store: &TabletStore, running_tasks: usize) -> v1::BackendHeartbeat {
     let disk = |disk: &std::sync::Arc<Disk>| {
-        let (total_bytes, available_bytes) = disk.space();
+        let (total_bytes, available_bytes) = disk.space_without_kept();
         v1::Disk {
             path: disk.root().display().to_string(),
             total_bytes,

@@ -101,6 +101,7 @@ pub(super) fn of_history(compaction: &Compaction, tablet: &Arc<Tablet>, floor: u
 /// Returns the size of `inputs`, if the disk has that much space.
 fn check_space(tablet: &Tablet, inputs: &[Rowset]) -> Result<u64> {
     let bytes: u64 = inputs.iter().flat_map(|rowset| &rowset.files).map(|file| file.bytes).sum();
+    tablet.disk().make_room(bytes);
     if tablet.disk().space().1 > bytes {
         return Ok(bytes);
     }
@@ -179,7 +180,6 @@ fn write(
         return Ok(None);
     }
     let files = inputs.iter().flat_map(|rowset| &rowset.files);
-    tablet.disk().make_room(files.clone().map(|file| file.bytes).sum());
     // A tombstone is needed while older rows exist. With a sequence column it also hides rows that are loaded later.
     let has_older = meta.rowsets.iter().any(|rowset| rowset.to < inputs[0].from && !rowset.files.is_empty());
     let keeps_tombstones = has_older || meta.schema.sequence().is_some();

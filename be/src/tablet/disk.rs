@@ -121,6 +121,11 @@ impl Disk {
         self.space_after_freeing(0)
     }
 
+    /// Like [`Disk::space`], but the downloads of interrupted restores count as available.
+    pub(crate) fn space_without_kept(&self) -> (u64, u64) {
+        self.space_after_freeing(self.kept.bytes())
+    }
+
     /// [`Disk::space`] as it would be without `freed` bytes of the kept downloads.
     fn space_after_freeing(&self, freed: u64) -> (u64, u64) {
         if !self.usable() {
@@ -136,7 +141,7 @@ impl Disk {
     /// Bytes available for new rows. A reserve is kept for work that frees space: compaction, version changes and
     /// drops. The downloads of interrupted restores count as free.
     pub fn room(&self) -> u64 {
-        let (total, available) = self.space_after_freeing(self.kept.bytes());
+        let (total, available) = self.space_without_kept();
         available.saturating_sub(reserve(total))
     }
 

@@ -81,7 +81,7 @@ mod tests {
             std::fs::create_dir_all(path(job)).unwrap();
             disk.keep_tablet(job, 5, &path(job), 400_000).unwrap();
         }
-        assert_eq!((disk.room(), disk.space().1), (empty_room, 200_000));
+        assert_eq!((disk.room(), disk.space().1, disk.space_without_kept().1), (empty_room, 200_000, 1_000_000));
         for (needed, left) in [(100_000, [true, true]), (300_000, [false, true]), (900_000, [false, false])] {
             disk.make_room(needed);
             assert_eq!([1, 2].map(|job| path(job).exists()), left, "{needed}");

@@ -1,6 +1,7 @@
 """A large backup and its restore into an empty cluster, without faults, and then under timeouts and kill -9."""
 
 import argparse
+import functools
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -72,13 +73,17 @@ def under_faults(cluster: Cluster, job: Job, size: int, rate: int) -> int:
     def counted() -> int:
         return sum(cluster.broker_metric(job.metric).values())
 
+    def has_reached(wanted: int) -> bool:
+        require(not has_ended(cluster, job), "the job is slower than half its rate limit; lower --rate")
+        return counted() >= wanted
+
     moved, timeout_s = -counted(), size // rate // TIMEOUTS_FOR_ALL
     cluster.sql(f'ALTER REPOSITORY safe SET PROPERTIES ("max_bytes_per_second" = "{rate}")')
     for victim in VICTIMS:
         cluster.sql(f'ADMIN SET FRONTEND CONFIG ("job_timeout_s" = "{timeout_s}")')
         halfway = counted() + rate * timeout_s // 2
         cluster.sql(job.statement)
-        cluster.wait_for("half of the job's bytes", lambda wanted=halfway: counted() >= wanted)  # type: ignore[misc]
+        cluster.wait_for("half of the job's bytes", functools.partial(has_reached, halfway))
         moved += counted() if victim == "broker" else 0
         cluster.processes[victim].kill()
         cluster.processes[victim].wait()

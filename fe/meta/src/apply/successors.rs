@@ -38,8 +38,7 @@ pub(super) fn change(state: &mut State, id: JobId, change: &JobChange, now_ms: u
 /// Returns the job's timeout.
 fn check_active(state: &State, id: JobId) -> Result<u64> {
     let job = state.job_summary(id).ok_or_else(|| job::unknown(id))?;
-    let ended =
-        || Error::conflict(format!("Job {id} has ended, and is {}; start another one to continue it", job.state));
+    let ended = || Error::conflict(format!("Cannot change job {id}: it has ended, and is {}", job.state));
     job.is_active.then_some(job.timeout_s).ok_or_else(ended)
 }
 

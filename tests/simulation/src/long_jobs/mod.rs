@@ -31,6 +31,13 @@ const TRAFFIC_PER_FAULT: f64 = 0.1;
 const PASS_MS: u64 = 7 * DAY_MS;
 const POLL_MS: u64 = 3_000;
 
+/// What a step has to move, the time that its link allows for that, and how often it may move each byte without faults.
+struct Work {
+    allowed_ms: u64,
+    bytes: u64,
+    max_traffic: f64,
+}
+
 struct Run {
     site: Site,
     data_bytes: u64,
@@ -104,38 +111,46 @@ impl Run {
         outcome
     }
 
-    /// The time that the link allows for the database, and its size by now.
-    fn database(&self) -> (u64, u64) {
-        (LINK_MS, (self.data_bytes as f64 * self.site.growth()) as u64)
+    /// A backup or copy of the database. The rows that are loaded meanwhile give it no more time.
+    fn database(&self) -> Work {
+        Work {
+            allowed_ms: LINK_MS,
+            bytes: (self.data_bytes as f64 * self.site.growth()) as u64,
+            max_traffic: MAX_TRAFFIC,
+        }
     }
 
-    /// The same for a pass over all packs of the copy, which include earlier versions of the rows and the archive.
-    fn pass(&self) -> (u64, u64) {
+    /// A recovery, which comes after the loads of several weeks.
+    fn grown_database(&self) -> Work {
+        Work { allowed_ms: (LINK_MS as f64 * self.site.growth()) as u64, ..self.database() }
+    }
+
+    /// A pass over all packs of the copy, which include earlier versions of the rows and the archive.
+    fn pass(&self) -> Work {
         let objects = bucket::named("offsite").list("");
         let bytes = objects.iter().filter(|object| object.path.contains("/packs/")).map(|object| object.bytes).sum();
-        (PASS_MS.max(LINK_MS * bytes / self.data_bytes), bytes)
+        // Drills and the verification of new packs read beside a pass, and keep the link busy until it ends.
+        Work { allowed_ms: PASS_MS.max(LINK_MS * bytes / self.data_bytes), bytes, max_traffic: MAX_DURATION }
     }
 
-    /// Waits until `is_done`. `work` gives the time that it should take, and its bytes on `link`.
+    /// Waits until `is_done`. `work` describes what is done meanwhile on `link`.
     async fn measure(
         &self,
         what: &str,
         link: &Link,
-        work: fn(&Run) -> (u64, u64),
+        work: fn(&Run) -> Work,
         mut is_done: impl AsyncFnMut() -> Result<bool>,
     ) -> Result<()> {
         let (site, moved) = (&self.site, || link.moved_bytes.load(Ordering::Relaxed));
         let (began_ms, before, faults, lost_ms) = (events::now(), moved(), site.faults.get(), site.lost_ms.get());
         loop {
             let (has_ended, faults) = (is_done().await?, site.faults.get() - faults);
-            let (allowed_ms, bytes) = work(self);
+            let Work { allowed_ms, bytes, max_traffic } = work(self);
             let duration = (events::now() - began_ms) as f64 / allowed_ms as f64;
             let traffic = (moved() - before) as f64 / bytes as f64;
             let figures = format!("{what}: {duration:.2} x the time, {traffic:.2} x the bytes, with {faults} faults");
             let excused = (site.lost_ms.get() - lost_ms) as f64 / allowed_ms as f64;
             ensure!(duration <= MAX_DURATION + excused, "duration: {figures}");
-            // Drills and the verification of new packs read beside a pass, and keep the link busy until it ends.
-            let max_traffic = if allowed_ms >= PASS_MS { MAX_DURATION } else { MAX_TRAFFIC };
             ensure!(traffic <= max_traffic + TRAFFIC_PER_FAULT * faults as f64, "traffic: {figures}");
             if has_ended {
                 trace::note(format_args!("{figures}"));
@@ -178,6 +193,6 @@ impl Run {
         sql.run("CREATE REPOSITORY offsite WITH S3 ON LOCATION 's3://offsite'").await?;
         sql.run("RESTORE ALL DATABASES FROM offsite").await?;
         let is_restored = async || Ok(sql.rows("SHOW TABLES FROM shop").await.is_ok_and(|tables| !tables.is_empty()));
-        self.measure("the recovery", &bucket::named("offsite").downlink, Run::database, is_restored).await
+        self.measure("the recovery", &bucket::named("offsite").downlink, Run::grown_database, is_restored).await
     }
 }
