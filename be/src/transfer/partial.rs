@@ -15,6 +15,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 const PAGE_BYTES: u64 = ALIGNMENT as u64;
+static ZERO_PAGE: [u8; ALIGNMENT] = [0; ALIGNMENT];
 /// Gaps that are closer than this are fetched in one request.
 const MIN_DISTANCE_BYTES: u64 = 16 << 10;
 
@@ -41,7 +42,7 @@ pub(super) fn examine(path: &Path, wanted: &DataFile, check: impl Fn() -> Result
         }
         hasher.update(&block);
         for page in block.chunks(ALIGNMENT) {
-            if page.iter().all(|byte| *byte == 0) {
+            if *page == ZERO_PAGE[..page.len()] {
                 add_gap(&mut gaps, at..at + page.len() as u64);
             }
             at += page.len() as u64;
