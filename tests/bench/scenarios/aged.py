@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-from . import bill, failover, meter, report
+from . import bill, failover, large, meter, report
 from .bill import Requests, Work
 from .cluster import HOST, Cluster, Site, require, timed
 from .console import Browser
@@ -286,6 +286,9 @@ class Measurement:
 
 def run(site: Site, args: argparse.Namespace) -> None:
     require(args.days >= MIN_DAYS, f"--days must be at least {MIN_DAYS}")
+    if args.site == "C":
+        large.run(site, args)
+        return
     require(min(args.unthinned or [0]) >= 0, "--unthinned must not be negative")
     profile, phases = PROFILES[args.site], set(args.phases)
     if phases & {"expiry", "run"}:

@@ -34,10 +34,11 @@ class Meter:
         """A new cluster without a repository."""
         return self.site.cluster(self.site.work / "unused", self.backends, attach=False, health_check=health_check)
 
-    def attach(self, cluster: Cluster, name: str = "safe") -> None:
+    def attach(self, cluster: Cluster, name: str = "safe", lock_days: int = 0) -> None:
+        lock = f', "object_lock.retention" = "{lock_days}d"' if lock_days else ""
         cluster.sql(
             f'CREATE REPOSITORY {name} WITH S3 ON LOCATION "s3://bench/fleet" PROPERTIES ("s3.endpoint" = "{self.server.endpoint}", '
-            '"s3.region" = "us-east-1", "s3.access_key" = "unchecked", "s3.secret_key" = "unchecked", "use_path_style" = "true")'
+            f'"s3.region" = "us-east-1", "s3.access_key" = "unchecked", "s3.secret_key" = "unchecked", "use_path_style" = "true"{lock})'
         )
 
     def settle(self, cluster: Cluster) -> None:

@@ -22,13 +22,16 @@ class Run(NamedTuple):
     activities: dict[str, float]
     # The share that was verified in each repository, in hours of a weekly pass.
     verified_hours: dict[str, float]
+    # The packs that verification has checked in both, and when it ended, in whole seconds from the start.
+    verified_packs: int
+    verified_s: int
 
     def shares(self) -> str:
         return ", ".join(f"{hours:.2f} in {name}" for name, hours in self.verified_hours.items())
 
 
-def created_s(job: Row) -> int:
-    return calendar.timegm(time.strptime(job["CreateTime"], "%Y-%m-%d %H:%M:%S"))
+def time_s(job: Row, column: str) -> int:
+    return calendar.timegm(time.strptime(job[column], "%Y-%m-%d %H:%M:%S"))
 
 
 class Schedule:
@@ -61,7 +64,7 @@ class Schedule:
         the expected time count as an hour.
         """
         earlier = self.checks("FULL")
-        elapsed_s = time.time() - created_s(earlier[max(earlier)]) + ahead_s + self.backups_s
+        elapsed_s = time.time() - time_s(earlier[max(earlier)], "CreateTime") + ahead_s + self.backups_s
         return {"verify_every": f"{int(elapsed_s * RUNS_PER_PASS)} SECOND"}
 
     def prepare_run(self, ahead_s: float = 0) -> None:
@@ -73,6 +76,7 @@ class Schedule:
         """Returns once both repositories are verified, and the schedule has been idle for --quiet seconds."""
         earlier, values = self.checks("FULL"), changes and changes | self.hourly_share(0)
         begun, activities, jobs = time.monotonic(), {"RUNNING": 0.0}, dict[int, Row]()
+        begun_s = int(time.time())
         self.cluster.sql(f"RUN BACKUP SCHEDULE {SCHEDULE}")
         if values:
             self.alter(values)
@@ -90,7 +94,8 @@ class Schedule:
         self.backups_s, hours = activities["RUNNING"], dict.fromkeys(ROOTS, 0.0)
         for job in jobs.values():
             hours[job["Repository"]] += float(job["Sample"].rstrip("%")) / 100 * RUNS_PER_PASS
-        return Run(max(activities.values()), activities, hours)
+        packs, ended_s = sum(int(job["Packs"]) for job in jobs.values()), max(time_s(job, "FinishedTime") for job in jobs.values())
+        return Run(max(activities.values()), activities, hours, packs, ended_s - begun_s)
 
 
 def start_restore(cluster: Cluster, repository: str, database: Database, age: int, number: int) -> None:

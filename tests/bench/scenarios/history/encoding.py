@@ -2,9 +2,10 @@
 
 import functools
 import io
+import itertools
 import json
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 import pyarrow
@@ -62,12 +63,33 @@ class Rowset(NamedTuple):
     file_fields: bytes
 
 
+class Blob(NamedTuple):
+    digest: bytes
+    offset: int
+    length: int
+
+
+def packed(files: Sequence[bytes]) -> tuple[bytes, list[Blob]]:
+    """A pack, and where it has each file."""
+    *offsets, end = itertools.accumulate(map(len, files), initial=len(PACK_HEADER))
+    blobs = [Blob(blake3(file).digest(), offset, len(file)) for file, offset in zip(files, offsets)]
+    trailer = b"".join([struct.pack("<32s2Q", *blob) for blob in blobs]) + struct.pack("<2Q", end, len(files))
+    return b"".join([PACK_HEADER, *files, trailer, blake3(PACK_HEADER + trailer).digest(), VERSION, b"\nCFRPEND"]), blobs
+
+
+def file_fields(blob: Blob, rows: int, pack_id: bytes = b"") -> bytes:
+    name = nested(1, f"{blob.digest[:16].hex()}.parquet".encode())
+    return name + nested(2, blob.digest) + (pack_id and nested(3, pack_id)) + numbers(4, blob.offset, blob.length, rows)
+
+
+def rowset_field(first: int, last: int, rows: int, blob: Blob, pack_id: bytes) -> bytes:
+    """A rowset with one file, as a field of its tablet."""
+    return nested(6, numbers(1, first, last, rows) + nested(4, file_fields(blob, rows, pack_id)))
+
+
 def rowset(first: int, last: int, rows: int, file: bytes) -> Rowset:
-    digest, start = blake3(file).digest(), len(PACK_HEADER)
-    trailer = digest + struct.pack("<4Q", start, len(file), start + len(file), 1)
-    pack = PACK_HEADER + file + trailer + blake3(PACK_HEADER + trailer).digest() + VERSION + b"\nCFRPEND"
-    fields = nested(1, f"{digest[:16].hex()}.parquet".encode()) + nested(2, digest) + numbers(4, start, len(file), rows)
-    return Rowset(last, rows, len(file), pack, numbers(1, first, last, rows), fields)
+    pack, [blob] = packed([file])
+    return Rowset(last, rows, len(file), pack, numbers(1, first, last, rows), file_fields(blob, rows))
 
 
 @functools.cache
@@ -100,16 +122,23 @@ def tablet(table: int, partition: Json, rowsets: Sequence[tuple[Rowset, bytes]])
     return head + b"".join([nested(6, one.fields + nested(4, one.file_fields + nested(3, pack))) for one, pack in rowsets])
 
 
-def manifest(snapshot: Json, prefix: str, only_tablet: bytes, totals: Json) -> bytes:
-    head = nested(1, snapshot["label"].encode()) + nested(2, snapshot["timestamp"].encode()) + numbers(3, 1)
+def part_head(snapshot: Json, number: int) -> bytes:
+    return nested(1, nested(1, snapshot["label"].encode()) + nested(2, snapshot["timestamp"].encode()) + numbers(3, number))
+
+
+def framed(messages: Iterable[bytes]) -> bytes:
+    return b"".join([struct.pack("<I", len(message)) + message for message in messages])
+
+
+def manifest(snapshot: Json, prefix: str, tablets: Sequence[bytes], totals: Json) -> bytes:
     end = numbers(1, totals["tablets"], totals["files"], totals["bytes"], totals["rows"])
-    messages = nested(1, head) + nested(4, prefix.encode()), nested(2, only_tablet), nested(3, end)
-    return b"CFRMANI\n" + VERSION + b"".join(struct.pack("<I", len(message)) + message for message in messages)
+    messages = part_head(snapshot, 1) + nested(4, prefix.encode()), *(nested(2, one) for one in tablets), nested(3, end)
+    return b"CFRMANI\n" + VERSION + framed(messages)
 
 
-def record(content: Json, only_tablet: bytes = b"") -> tuple[bytes, Json]:
+def record(content: Json, tablets: Sequence[bytes] = ()) -> tuple[bytes, Json]:
     """The record, and the link to it."""
-    frame = COMPRESSOR.compress(nested(1, to_json(content)) + (only_tablet and nested(2, only_tablet)))
+    frame = COMPRESSOR.compress(nested(1, to_json(content)) + b"".join([nested(2, one) for one in tablets]))
     digest = blake3(frame).digest()
     link = {"segment": content["segment"]["id"], "number": content["number"], "checksum": digest.hex()}
     return RECORD_MAGIC + VERSION[:4] + digest + frame, link

@@ -8,7 +8,9 @@ import gc
 import json
 import re
 import time
+from collections.abc import Callable, Sequence
 from functools import partial
+from typing import TypeVar
 
 from ..cluster import Cluster
 from ..fleet import INTERVAL_S, Fleet
@@ -18,11 +20,14 @@ from ..stored import ROOT, ROOTS
 from . import image
 from .encoding import Json, to_json
 from .repositories import Repositories
-from .series import ID_OFFSET, Database, Series
+from .series import ID_OFFSET, Archived, Database, Series
 from .shape import DAY_END_AGE, HOUR_MS, Shape
 
 SCHEDULE = "hourly"
 CHECKS = {"verify_every": "7 DAY", "drill_every": "1 DAY"}
+# The info and the meta of each real snapshot, by database.
+Seeds = dict[str, tuple[Object, Object]]
+One = TypeVar("One", bound=Archived)
 
 
 def properties(values: dict[str, str]) -> str:
@@ -30,35 +35,50 @@ def properties(values: dict[str, str]) -> str:
 
 
 def seed(storage: Meter, cluster: Cluster, shape: Shape, interval_s: int = INTERVAL_S) -> Fleet:
-    """Creates the databases and takes the first run. Later runs start by statement, so that none falls into another phase."""
+    """Creates the databases and takes the first run."""
     for name in ROOTS:
         storage.attach(cluster, name)
     fleet = Fleet(cluster, shape.databases)
+    start_schedule(storage, cluster, shape, interval_s)
+    return fleet
+
+
+def start_schedule(storage: Meter, cluster: Cluster, shape: Shape, interval_s: int = INTERVAL_S) -> None:
+    """Takes the first run. Later runs start by statement, so that none falls into another phase."""
     values = {"continuous": f"{interval_s} SECOND", "continuous_retention": shape.retention["continuous_retention"], "copy_to": "offsite"}
     cluster.sql(f"CREATE BACKUP SCHEDULE {SCHEDULE} FOR ALL DATABASES TO safe EVERY 1 DAY PROPERTIES ({properties(values)})")
     cluster.wait_for_archive()
     storage.settle(cluster)
     cluster.wait_for_archive()
-    return fleet
 
 
 def generate(storage: Meter, fleet: Fleet, shape: Shape) -> list[Database]:
     """Leaves the cluster stopped."""
-    fleet.cluster.kill()
+
+    def describe(out: Repositories, seeds: Seeds) -> list[Database]:
+        return [Database(out, *seeds[table.database], shape.records(number)) for number, table in enumerate(fleet.tables)]
+
+    return generate_with(storage, fleet.cluster, shape, describe)
+
+
+def generate_with(storage: Meter, cluster: Cluster, shape: Shape, describe: Callable[[Repositories, Seeds], list[One]]) -> list[One]:
+    """Generates the past of the databases that `describe` returns. Leaves the cluster stopped."""
+    cluster.kill()
     # The collector would scan millions of objects again and again, and stall the server later.
     gc.disable()
-    out, seeds = Repositories(storage.bucket, shape), dict[str, tuple[Object, Object]]()
+    out, seeds = Repositories(storage.bucket, shape), Seeds()
     for label in storage.bucket.folders(f"{ROOT}__ss_"):
         [info], [meta] = (storage.bucket.below(f"{ROOT}__ss_{label}/__{kind}_") for kind in ("info", "meta"))
         seeds[json.loads(info.body)["database"]] = info, meta
-    databases = [Database(out, *seeds[table.database], shape.records(number)) for number, table in enumerate(fleet.tables)]
-    everything = sorted([Series(shape, *seeds[""]), *databases], key=lambda series: series.time_ms(0))
+    databases = describe(out, seeds)
+    everything: list[Series] = [Series(shape, *seeds[""]), *databases]
+    everything.sort(key=lambda series: series.time_ms(0))
     for series in everything:
         series.write_snapshots(out)
     checksums = dict(database.write_archive(out) for database in databases)
     write_log(out, everything)
     out.store()
-    image.edit_core(fleet.cluster, partial(enter_history, out, databases, checksums, everything[0].time_ms(0)))
+    image.edit_core(cluster, partial(enter_history, out, databases, checksums, everything[0].time_ms(0)))
     gc.freeze()
     gc.enable()
     return databases
@@ -86,7 +106,7 @@ def time_zone(seed_ms: int) -> str:
     return f"{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"
 
 
-def enter_history(out: Repositories, databases: list[Database], checksums: dict[str, str], seed_ms: int, core: bytes) -> bytes:
+def enter_history(out: Repositories, databases: Sequence[Archived], checksums: dict[str, str], seed_ms: int, core: bytes) -> bytes:
     """The schedule owns all snapshots, and has verified and drilled an hour ago."""
     state = json.loads(re.sub(r"\b[0-9a-f]{64}\b", lambda found: checksums.get(found[0], found[0]), core.decode()))
     [(schedule_id, schedule)] = state["schedules"].items()

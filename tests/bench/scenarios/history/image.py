@@ -16,11 +16,15 @@ CRC32C_POLYNOMIAL = 0x82F6_3B78
 CRC_TABLE = [functools.reduce(lambda crc, _: crc >> 1 ^ CRC32C_POLYNOMIAL * (crc & 1), range(8), byte) for byte in range(256)]
 
 
-def section(kind: int, body: bytes) -> bytes:
+def crc32c(data: bytes) -> int:
     crc = 0xFFFF_FFFF
-    for byte in bytes([kind]) + body:
+    for byte in data:
         crc = CRC_TABLE[(crc ^ byte) & 0xFF] ^ crc >> 8
-    return SECTION.pack(kind, len(body), crc ^ 0xFFFF_FFFF) + body
+    return crc ^ 0xFFFF_FFFF
+
+
+def section(kind: int, body: bytes) -> bytes:
+    return SECTION.pack(kind, len(body), crc32c(bytes([kind]) + body)) + body
 
 
 def edit_core(cluster: Cluster, edit: Callable[[bytes], bytes]) -> None:

@@ -1,1 +1,1 @@
-"""A simulated S3 service: one unversioned bucket in memory, with a delay per request and a log of all requests."""
+"""A simulated S3 service: one bucket in memory, with a delay per request and a log of all requests."""

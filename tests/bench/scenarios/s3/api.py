@@ -76,6 +76,8 @@ def listed(entry: Object | str) -> str:
 
 
 class Api:
+    """An unversioned bucket."""
+
     def __init__(self, bucket: Bucket) -> None:
         self.bucket = bucket
         # The parts of each unfinished multipart upload, by number.
@@ -85,6 +87,12 @@ class Api:
         self.omitted: Counter[str] = Counter()
         # The folders of the segments whose omitted records do not count as read.
         self.unscaled: set[str] = set()
+
+    def store(self, new: Object) -> None:
+        self.bucket.put(new)
+
+    def remove(self, key: str) -> Object | None:
+        return self.bucket.delete(key)
 
     def answer(self, request: Request) -> Response:
         """Answers 501 to whatever is not simulated."""
@@ -118,7 +126,7 @@ class Api:
             case "PUT", []:
                 return self.put(request, request.body)
             case "DELETE", []:
-                self.bucket.delete(request.key)
+                self.remove(request.key)
                 return Response(HTTPStatus.NO_CONTENT)
             case "POST", ["uploads"]:
                 self.uploads[upload := str(next(self.upload_ids))] = {}
@@ -144,6 +152,9 @@ class Api:
     def get(self, request: Request) -> Response:
         if not (found := self.bucket.objects.get(request.key)):
             return error(HTTPStatus.NOT_FOUND, "NoSuchKey")
+        return self.read(request, found)
+
+    def read(self, request: Request, found: Object) -> Response:
         if found.omitted and request.key.partition("/records/")[0] not in self.unscaled:
             self.omitted["read"] += found.omitted
         headers = {"ETag": found.etag, "Last-Modified": email.utils.formatdate(found.modified_s, usegmt=True)}
@@ -159,14 +170,14 @@ class Api:
     def put(self, request: Request, body: bytes) -> Response:
         if request.headers.get("if-none-match") == "*" and request.key in self.bucket.objects:
             return error(HTTPStatus.PRECONDITION_FAILED, "PreconditionFailed")
-        self.bucket.put(new := Object(request.key, body))
+        self.store(new := Object(request.key, body))
         return Response(headers={"ETag": new.etag})
 
     def copy(self, request: Request) -> Response:
         source = unquote(request.headers["x-amz-copy-source"]).lstrip("/").partition("/")[2]
         if not (found := self.bucket.objects.get(source)):
             return error(HTTPStatus.NOT_FOUND, "NoSuchKey")
-        self.bucket.put(Object(request.key, found.body))
+        self.store(Object(request.key, found.body))
         return document("CopyObjectResult", f"<ETag>{found.etag}</ETag>")
 
     def delete_many(self, body: bytes) -> Response:
@@ -174,7 +185,7 @@ class Api:
         if len(keys) > PAGE_KEYS:
             return error(HTTPStatus.BAD_REQUEST, "MalformedXML")
         for key in keys:
-            if old := self.bucket.delete(key):
+            if old := self.remove(key):
                 self.omitted["deleted"] += old.omitted
         reported = [] if texts(body, "Quiet") == ["true"] else keys
         return document("DeleteResult", "".join(f"<Deleted><Key>{escape(key)}</Key></Deleted>" for key in reported))

@@ -7,10 +7,16 @@ import threading
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 # Sorts after every character of a key.
 LAST_CHARACTER = "\U0010ffff"
 CHUNK_KEYS = 1000
+
+
+class Lock(NamedTuple):
+    mode: str
+    until_s: int
 
 
 @dataclass(slots=True)
@@ -23,6 +29,9 @@ class Object:
     stored_at: float = field(default_factory=time.monotonic)
     # How many similar objects a generator has left out in favour of this one.
     omitted: int = 0
+    # Only in a bucket with Object Lock.
+    version: int = 0
+    lock: Lock | None = None
     # Caches, empty until first used.
     md5: str = ""
     listing_xml: str = ""

@@ -46,6 +46,8 @@ def describe(request: Request) -> tuple[str, str]:
     path = REPOSITORY.sub("", request.key or request.query.get("prefix", ""))
     if "list-type" in request.query:
         return "LIST" if "delimiter" in request.query else "LIST-ALL", path
+    if "versions" in request.query:
+        return "LIST-VERSIONS", path
     return "?".join([request.method, *sorted(request.query.keys() - {"prefix"})]), path
 
 

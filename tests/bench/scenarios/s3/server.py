@@ -21,13 +21,14 @@ Observer = Callable[[float, Request, Response], None]
 
 
 class Server:
-    """A request takes effect and is answered `delay_s` after it has arrived."""
+    """A request takes effect and is answered `delay_s` times its `weight` after it has arrived."""
 
     def __init__(self, observer: Observer) -> None:
         self.bucket, self.observer = Bucket(), observer
         self.api = Api(self.bucket)
         self.endpoint = ""
         self.delay_s = 0.0
+        self.weight: Callable[[Request], float] = lambda _: 1
         self.last_arrival = time.monotonic()
         self.connections: set[asyncio.Transport] = set()
 
@@ -62,7 +63,8 @@ class Connection(asyncio.Protocol):
         self.buffer += data
         while request := self.take_request():
             self.server.last_arrival = arrived = time.monotonic()
-            asyncio.get_running_loop().call_later(self.server.delay_s, self.server.answer, self.transport, arrived, request)
+            delay_s = self.server.delay_s * self.server.weight(request)
+            asyncio.get_running_loop().call_later(delay_s, self.server.answer, self.transport, arrived, request)
 
     def take_request(self) -> Request | None:
         if not self.request:
