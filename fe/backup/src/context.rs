@@ -15,6 +15,9 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// Without a space limit, a drill uses the backends' free space divided by this.
+const FREE_SPACE_DIVISOR: u64 = 4;
+
 /// Frontend handles for statements, schedules and jobs; see [`Jobs::context`](crate::Jobs::context). Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
@@ -55,6 +58,16 @@ impl Context {
         self.backends.acquainted(&backends, self.config.heartbeat_timeout()).await;
         backends.retain(|backend| self.backends.alive(*backend));
         backends
+    }
+
+    /// The bytes that a drill with this space limit may restore at once.
+    pub(crate) async fn drill_space(&self, limit: Option<u64>) -> Result<u64> {
+        let backends = self.live_backends().await;
+        if backends.is_empty() {
+            return Err(Error::unavailable("no backend is alive; see SHOW BACKENDS"));
+        }
+        let free: u64 = backends.iter().filter_map(|backend| Some(self.backends.disk_space(*backend)?.1)).sum();
+        Ok(limit.unwrap_or(free / FREE_SPACE_DIVISOR))
     }
 
     /// The live backends that reach these repositories, or all live ones if none does.

@@ -6,7 +6,7 @@
 //! actions. Each state is logged before its tasks run, and every task is idempotent. A proposal names the state it was
 //! made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job`, `dating`, `repository_state`, `submit` | `context` | `job_context`, `damage`, `log`, `erasure` |
+//! Modules, bottom to top: `job`, `dating`, `durations`, `repository_state`, `submit` | `context` | `job_context`, `damage`, `log`, `erasure` |
 //! `job_kind`, `job_lease`, `leftovers`, `repository` | `scheduler`, `backup` | `restore`, `past_rows` | `global`, `lost`, `copy`, `archive`,
 //! `attachment` | `schedule`, `recover`, `history` | `verify`, `status`, `drill` | `notification` | `duties`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -20,6 +20,7 @@ pub mod copy;
 mod damage;
 mod dating;
 pub mod drill;
+mod durations;
 mod duties;
 pub mod erasure;
 pub mod global;

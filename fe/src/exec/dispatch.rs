@@ -57,7 +57,7 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
             AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
             AnyStatement::ExplainSchedule { name, properties, filter, .. } => {
-                filter::apply(schedule::explain(context, &name, &properties).await?, &filter).map(Answer::Rows)
+                schedule::explain(context, &name, &properties, &filter).await.map(Answer::Rows)
             }
             AnyStatement::RecoverSetAside { scope, into, .. } => {
                 set_aside::recover(context, session, scope, into).await

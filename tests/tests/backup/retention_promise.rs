@@ -1,8 +1,9 @@
 //! An explicit `continuous_retention`, and EXPLAIN BACKUP SCHEDULE.
 
-use crate::incremental_support::{Database, Site, TIMEOUT};
+use crate::incremental_support::{Database, Site, TIMEOUT, number};
 use anyhow::{Context, Result, ensure};
 use coffer_tests::{Outcome, eventually};
+use std::time::Duration;
 
 const PROMISE: &str = "'continuous' = '1 SECOND', 'continuous_retention' = '7 DAY', 'keep_last' = '1'";
 
@@ -34,6 +35,40 @@ pub(crate) async fn explain(db: &Database<'_>, properties: &str, repository: &st
         db.sql().query(&format!("EXPLAIN BACKUP SCHEDULE d {properties} WHERE Repository = '{repository}'")).await?;
     let lines = rows.iter().map(|row| ["Kind", "Snapshot", "Action", "Reason"].map(|column| row.get(column)).join(" "));
     Ok(lines.map(|line| line.split(':').next().unwrap_or_default().to_owned()).collect())
+}
+
+/// Checks the estimate for a daily schedule with an archive and a copy, and leaves it paused.
+async fn check_traffic(db: &mut Database<'_>) -> Outcome {
+    // Half of the shortest interval.
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    db.load("t", 1).await?;
+    db.run_schedule().await?;
+    let ask = |properties: &str| format!("EXPLAIN BACKUP SCHEDULE d {properties} WHERE Kind = 'TRAFFIC'");
+    let newest = db.sql().job_finished("SHOW BACKUP").await?;
+    let (new, reused) = (number(&newest, "NewBytes")?, number(&newest, "ReusedBytes")?);
+    let rows = db.sql().query(&ask("")).await?;
+    let names = Vec::from_iter(rows.iter().map(|row| format!("{} {}", row.get("Repository"), row.get("Activity"))));
+    assert_eq!(
+        names.join(", "),
+        "d BACKUP, d ARCHIVE, d COPY, d VERIFY, d DRILL, d TOTAL, far COPY, far VERIFY, far DRILL, far TOTAL"
+    );
+    assert_eq!((rows[0].get("Upload"), rows[0].get("UploadBytes")), ("unknown", "NULL"));
+    assert!(rows[0].get("Assumptions").contains("not known yet"), "{rows:?}");
+
+    let proposed = "PROPERTIES ('type' = 'full', 'continuous' = '', 'drill_every' = '10 DAY')";
+    let rows = db.sql().query(&format!("{} AND Activity = 'TOTAL'", ask(proposed))).await?;
+    let totals = rows.iter().flat_map(|row| [number(row, "UploadBytes"), number(row, "DownloadBytes")]);
+    assert_eq!(totals.collect::<Result<Vec<_>>>()?, [30, 33, 30, 3].map(|times| times * (new + reused)));
+
+    // With this timing, the time between the last two runs is enough to measure the change.
+    db.run("PAUSE BACKUP SCHEDULE d").await?;
+    db.run("ALTER BACKUP SCHEDULE d EVERY 1 SECOND").await?;
+    let rows = db.sql().query(&ask("PROPERTIES ('verify_every' = '7 DAY')")).await?;
+    let uploaded = number(&rows[0], "UploadBytes")?;
+    assert!((new * 30 * 24..=new * 30 * 86_400 * 2).contains(&uploaded), "{new}: {rows:?}");
+    assert!(number(&rows[3], "DownloadBytes")? > uploaded, "{rows:?}");
+    assert!(rows[5].get("Assumptions").contains("paused"), "{rows:?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,7 +108,7 @@ async fn the_first_day_stays_in_both_repositories_and_explain_foretells_its_expi
     }
     let changes = db.sql().query("SHOW BACKUP LOG ON d WHERE Weakens = 'true'").await?;
     assert!(changes.iter().any(|row| row.get("Detail").contains("continuous_retention")), "{changes:?}");
-    Ok(())
+    check_traffic(&mut db).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

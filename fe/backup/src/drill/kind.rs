@@ -35,8 +35,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Without a space limit, a drill uses the backends' free space divided by this.
-const FREE_SPACE_DIVISOR: u64 = 4;
 const MAX_LISTED_FAULTS: usize = 50;
 /// Downloads cost money, so a drill gives up on one batch after this many failures instead of retrying until its timeout.
 const MAX_FAILURES: u32 = 6;
@@ -150,8 +148,10 @@ impl Runner<'_> {
         (self.drill.snapshot_partitions, self.drill.snapshot_bytes) = measure(&all);
         while !self.drill.is_done {
             hidden::erase(self.context, self.job.id).await?;
-            let (max_bytes, max_tablets) =
-                (self.space_limit().await?, self.context.config.max_backup_tablets_per_job.get());
+            let (max_bytes, max_tablets) = (
+                self.context.drill_space(self.drill.space_limit).await?,
+                self.context.config.max_backup_tablets_per_job.get(),
+            );
             let batch = batch::next(&all, self.drill.next, is_scheduled, max_bytes, max_tablets)?;
             (self.drill.planned_partitions, self.drill.planned_bytes) =
                 measure(if is_scheduled { &batch } else { &all });
@@ -305,15 +305,6 @@ impl Runner<'_> {
             }
             read => read.map(|(meta, bytes)| (info, meta, bytes)),
         }
-    }
-
-    async fn space_limit(&self) -> Result<u64> {
-        let backends = self.context.live_backends().await;
-        if backends.is_empty() {
-            return Err(Error::unavailable("no backend is alive; see SHOW BACKENDS"));
-        }
-        let free: u64 = backends.iter().filter_map(|backend| Some(self.context.backends.disk_space(*backend)?.1)).sum();
-        Ok(self.drill.space_limit.unwrap_or(free / FREE_SPACE_DIVISOR))
     }
 
     async fn check_batch(&mut self, info: &SnapshotInfo, batch: &[Part<'_>]) -> Result<()> {

@@ -4,6 +4,7 @@ use super::destination::Destination;
 use super::retention::evidence::Evidence;
 use super::retention::explain::{self, Explained};
 use super::statement::{stored_selection, stored_timing};
+use super::traffic::{Traffic, survey};
 use super::{ownership, properties, timing};
 use crate::backup::submit::objects;
 use crate::context::Context;
@@ -66,14 +67,27 @@ pub async fn alter(
 
 /// What retention would do after an ALTER with these properties. Changes nothing.
 pub async fn explain(context: &Context, name: &str, properties: &Properties) -> Result<Vec<Explained>> {
-    let (mut state, properties) = (context.meta.view(State::clone), properties::for_alter(properties)?);
+    let (state, id) = as_proposed(context.meta.view(State::clone), name, properties)?;
+    Box::pin(explain::explain(context, &state, &id)).await
+}
+
+/// The bytes that the schedule would move in a month after an ALTER with these properties. Changes nothing.
+pub async fn traffic(context: &Context, name: &str, properties: &Properties) -> Result<Vec<Traffic>> {
+    let actual = context.meta.view(State::clone);
+    let (proposed, id) = as_proposed(actual.clone(), name, properties)?;
+    Box::pin(survey::traffic(context, &actual, &proposed, &id)).await
+}
+
+/// The state after an ALTER with these properties, and the schedule's id.
+fn as_proposed(mut state: State, name: &str, properties: &Properties) -> Result<(State, String)> {
+    let properties = properties::for_alter(properties)?;
     let id = state.find_schedule(name).ok_or_else(|| unknown(name))?.id.clone();
     let alter = (!properties.is_empty()).then_some(ScheduleChange::Alter { timing: None, properties });
     // A paused schedule is shown as if it were resumed, which is when it takes over a lost cluster's snapshots.
     for change in alter.into_iter().chain([ScheduleChange::Resume]) {
         simulate(&mut state, &Command::Schedule { id: id.clone(), change, now_ms: now_ms() })?;
     }
-    Box::pin(explain::explain(context, &state, &id)).await
+    Ok((state, id))
 }
 
 /// Checks the `given` properties that concern the second repository, and returns warnings about them.

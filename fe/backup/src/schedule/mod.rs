@@ -1,5 +1,5 @@
-//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner` and part of `retention` do
-//! I/O. See `docs/design/schedules.md`.
+//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner` and parts of `retention` and
+//! `traffic` do I/O. See `docs/design/schedules.md`.
 
 mod compat;
 mod copies;
@@ -17,5 +17,7 @@ pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
 pub mod timing;
+mod traffic;
 
 pub use compat::planner;
+pub use traffic::Traffic;

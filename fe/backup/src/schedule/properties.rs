@@ -79,9 +79,19 @@ impl Options {
             (None, _) => false,
             (Some(_), None) => true,
             (Some(FullEvery::Runs(runs)), Some(_)) => target.incrementals >= runs.saturating_sub(1),
-            (Some(FullEvery::Millis(ms)), Some(last)) => now_ms.abs_diff(last) >= ms - MAX_FULL_EARLY_MS.min(ms / 100),
+            (Some(FullEvery::Millis(ms)), Some(last)) => now_ms.abs_diff(last) >= full_due_after(ms),
         };
         self.always_full || due
+    }
+
+    /// With runs this far apart, one in how many is a full backup. `None` if only the first is.
+    pub(super) fn full_every_runs(&self, interval_ms: u64) -> Option<u64> {
+        match self.full_every {
+            _ if self.always_full => Some(1),
+            Some(FullEvery::Runs(runs)) => Some(runs),
+            Some(FullEvery::Millis(ms)) => Some(full_due_after(ms).div_ceil(interval_ms)),
+            None => None,
+        }
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<()> {
@@ -110,6 +120,10 @@ impl Options {
         }
         Ok(())
     }
+}
+
+fn full_due_after(period_ms: u64) -> u64 {
+    period_ms - MAX_FULL_EARLY_MS.min(period_ms / 100)
 }
 
 /// Validate the properties of CREATE and return them as they are stored.

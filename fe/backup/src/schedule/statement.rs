@@ -56,7 +56,7 @@ pub fn stored_selection(objects: &Objects) -> Result<Selection> {
     Ok(selection)
 }
 
-fn objects(selection: &Selection) -> Objects {
+pub(super) fn objects(selection: &Selection) -> Objects {
     let named = selection.named.iter().cloned().map(|(table, partitions)| TableRef { table, partitions, alias: None });
     if *selection == Selection::default() {
         Objects::All

@@ -7,10 +7,13 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_table::zone;
 use croner::Cron;
 use std::collections::BTreeMap;
+use std::iter::successors;
 
 const DAY_S: u64 = 86_400;
 const SECOND_US: i64 = 1_000_000;
 const MAX_CRON_BYTES: usize = 512;
+/// The days over which a cron expression is averaged: whole weeks, and nearly four years.
+const AVERAGED_DAYS: u64 = 208 * 7;
 
 pub fn zone_of(schedule: &Schedule) -> &str {
     schedule.spec.properties.get(TIME_ZONE).map_or("UTC", String::as_str)
@@ -68,6 +71,22 @@ pub fn next_slot(schedule: &Schedule) -> Option<u64> {
 
 pub(crate) fn slot_after(schedule: &Schedule, after_ms: u64) -> Option<u64> {
     Slots::of(schedule).after(after_ms)
+}
+
+/// The mean time between two runs, without regard to daylight saving. At least a second.
+pub(super) fn mean_interval_ms(timing: &Timing, now_ms: u64) -> Result<u64> {
+    let cron = match timing {
+        Timing::Every { count, unit } => return Ok(interval_s(*count, unit)? * 1_000),
+        Timing::Cron(text) => parse_cron(text)?,
+    };
+    // Each day that matches has the same times, so it is enough to count the days.
+    let per_day = (0..24).filter(|hour| matches!(cron.pattern.hour_match(*hour), Ok(true))).count()
+        * (0..60).filter(|minute| matches!(cron.pattern.minute_match(*minute), Ok(true))).count()
+        * (0..60).filter(|second| matches!(cron.pattern.second_match(*second), Ok(true))).count();
+    let (day_s, today) = (DAY_S.cast_signed(), seconds(now_ms) / DAY_S.cast_signed());
+    let later = successors(Some(today), |day| Some(next_match(&cron, (day + 1) * day_s - 1)? / day_s)).skip(1);
+    let days = later.take_while(|day| day.abs_diff(today) <= AVERAGED_DAYS).count();
+    Ok(AVERAGED_DAYS * DAY_S * 1_000 / (days * per_day).max(1) as u64)
 }
 
 /// The run times of a current or an earlier timing.

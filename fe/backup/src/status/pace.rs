@@ -2,23 +2,13 @@
 
 use super::cause::Cause;
 use super::finding::{Finding, Status};
+use crate::durations::about;
 use coffer_fe_meta::catalog::schedule::{Schedule, VERIFY_EVERY};
 use coffer_fe_meta::duration::duration_ms;
 use coffer_fe_meta::job_summary::JobSummary;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::size;
 use coffer_proto::ids::JobId;
-
-/// A duration, as precisely as an estimate deserves.
-fn about(ms: u64) -> String {
-    let seconds = ms.div_ceil(1_000);
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} minutes", seconds.div_ceil(60)),
-        7_200..172_800 => format!("{:.1} hours", seconds as f64 / 3_600.0),
-        _ => format!("{:.1} days", seconds as f64 / 86_400.0),
-    }
-}
 
 /// The time that a job which is neither paused nor stalled still needs.
 fn left_ms(job: &JobSummary<'_>) -> Option<u64> {

@@ -1,6 +1,9 @@
 //! Statements about backup schedules.
 
+mod explain;
 mod show;
+
+pub(super) use explain::explain;
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::backup::accepted;
@@ -12,9 +15,7 @@ use coffer_fe_backup::schedule::statement::create_text;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::ScheduleChange;
 use coffer_fe_meta::error::{ErrorKind, Result};
-use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
-use coffer_fe_sql::ast::Properties;
 use coffer_fe_sql::ast::ScheduleStatement;
 
 /// Executes a schedule statement on the leader. The caller has checked the ADMIN privilege.
@@ -75,25 +76,6 @@ fn unfinished_work(state: &State, schedule: &Schedule) -> Vec<String> {
         )
     });
     run.into_iter().chain(copy).collect()
-}
-
-pub(super) async fn explain(context: &Context, name: &str, properties: &Properties) -> Result<RowSet> {
-    let mut set =
-        RowSet::new(["Repository", "Database", "Kind", "Snapshot", "StartTime", "EndTime", "Action", "Reason"]);
-    let time = |ms: Option<u64>| ms.map_or_else(|| "NULL".to_owned(), exact_time);
-    for one in manage::explain(&context.backup(), name, properties).await? {
-        set.push([
-            one.repository,
-            one.database,
-            if one.end_ms.is_some() { "RANGE" } else { "SNAPSHOT" }.to_owned(),
-            one.label,
-            time(one.start_ms),
-            time(one.end_ms.or(one.start_ms)),
-            if one.expires { "EXPIRE" } else { "KEEP" }.to_owned(),
-            one.reason,
-        ]);
-    }
-    Ok(set)
 }
 
 async fn propose(context: &coffer_fe_backup::Context, name: &str, change: ScheduleChange) -> Result<Answer> {

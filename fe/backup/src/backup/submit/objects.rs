@@ -1,7 +1,7 @@
 //! Selects the tables and partitions of a BACKUP. Pure.
 
 use coffer_fe_meta::catalog::database::Database;
-use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::catalog::table::{Table, Tablet};
 use coffer_fe_meta::error::{self, Error, Result};
 use coffer_fe_sql::ast::{Objects, TableRef};
 
@@ -55,14 +55,18 @@ pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<Str
 }
 
 pub fn tablet_count(database: &Database, chosen: &Chosen) -> usize {
+    tablets(database, chosen).len()
+}
+
+pub(crate) fn tablets<'a>(database: &'a Database, chosen: &Chosen) -> Vec<&'a Tablet> {
     if chosen.is_empty() {
-        return database.tables.values().map(|table| table.tablets().count()).sum();
+        return database.tables.values().flat_map(|table| table.tablets().map(|(_, tablet)| tablet)).collect();
     }
     let tables = chosen.iter().filter_map(|(name, partitions)| Some((database.table(name)?, partitions)));
     let partitions = tables.flat_map(|(table, names)| {
         table.partitions.values().filter(move |partition| names.is_empty() || names.contains(&partition.name))
     });
-    partitions.map(|partition| partition.tablets.len()).sum()
+    partitions.flat_map(|partition| partition.tablets.iter()).collect()
 }
 
 fn unknown_exclude_warnings(database: &Database, named: &TableRef) -> Vec<String> {
