@@ -29,9 +29,6 @@ const MAX_ROUNDS: usize = 16;
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Delay before another snapshot is requested for a timeline that still has none.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(300);
-/// A segment with this many files and DELETEs, or records, gets a snapshot ahead of the schedule.
-const SEGMENT_ITEMS: u64 = 100_000;
-const SEGMENT_RECORDS: u64 = 20_000;
 /// Added to the repository timeout for storing and locking a record.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -184,9 +181,7 @@ impl Duty for SnapshotRequests {
 fn needs_snapshot(archive: &Archive, name: &str) -> bool {
     // RESTORE DATABASE finds a database by the name in its snapshots.
     let is_renamed = archive.newest_anchor().is_some_and(|anchor| anchor.database != name);
-    let is_long =
-        archive.segment.as_ref().is_some_and(|open| open.items >= SEGMENT_ITEMS || open.number >= SEGMENT_RECORDS);
-    !archive.has_base || is_renamed || is_long && archive.anchors.is_empty()
+    !archive.has_base || is_renamed || archive.has_long_segment() && archive.anchors.is_empty()
 }
 
 async fn propose(context: &Context, (db, schedule): &Key, step: ArchiveStep) -> Result<()> {

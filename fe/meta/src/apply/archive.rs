@@ -85,13 +85,19 @@ pub(super) fn step(state: &mut State, db: DbId, schedule: &String, step: &Archiv
     let found = journal.and_then(|journal| Some((journal.archives.get_mut(schedule)?, &journal.entries)));
     match (step, found) {
         (ArchiveStep::RequestSnapshot, found) => {
+            let is_extra = state.rules >= feature_version::LONG_JOBS
+                && found.as_ref().is_some_and(|(archive, _)| archive.has_base && archive.has_long_segment());
             let first_job = found.and_then(|(archive, _)| archive.first_job);
+            let ledger = state.ledgers.get_mut(schedule).filter(|_| is_extra);
             let name = state.databases.get(&db).ok_or_else(stale)?.name.clone();
             let schedule = state.schedules.get_mut(schedule).filter(|schedule| !schedule.paused).ok_or_else(stale)?;
-            let target = schedule.targets.entry(name).or_default();
+            let target = schedule.targets.entry(name.clone()).or_default();
             let is_running = target.job.and_then(|job| state.backups.get(&job)).is_some_and(|job| !job.state.is_over());
             if !is_running || first_job.is_none() {
                 schedule.revision += 1;
+                if let Some(ledger) = ledger.filter(|_| target.ticket.is_none()) {
+                    ledger.extra_tickets.insert(name, schedule.revision);
+                }
                 target.ticket.get_or_insert(schedule.revision);
             }
             // RESTORE ALL DATABASES needs a global snapshot, and the first run may be days away.

@@ -326,6 +326,8 @@ fn queue(state: &mut State, id: &str, now_ms: u64) -> Result<()> {
             used.map(|db| db.name.clone()).chain(global).collect()
         }
     };
+    // A snapshot that is queued for the archive now stands for this run too.
+    with_ledger(state, id, |ledger| ledger.extra_tickets = Default::default());
     let schedule = revise(state, id)?;
     schedule.targets.retain(|name, _| names.contains(name));
     for name in names {
@@ -367,7 +369,7 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     let target = queued(schedule, &database, ticket)?;
     target.ticket = None;
     target.job = Some(JobId(job));
-    with_ledger(state, id, |ledger| ledger.record(&backup.label, run.sequence));
+    with_ledger(state, id, |ledger| ledger.record_run(&backup.label, run.sequence, &database, ticket));
     if let Some(record) = state.backups.get_mut(&JobId(job)) {
         (record.schedule, record.timeout_s) = (Some(run), timeout_s);
     }

@@ -5,6 +5,10 @@ use coffer_proto::ids::JobId;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
+/// A segment is long once it has this many files and DELETEs, or records. Applying a command depends on them.
+const SEGMENT_ITEMS: u64 = 100_000;
+const SEGMENT_RECORDS: u64 = 20_000;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Archive {
@@ -23,6 +27,11 @@ pub struct Archive {
 }
 
 impl Archive {
+    /// Whether so many changes follow the last snapshot that the schedule should take another before its next run.
+    pub fn has_long_segment(&self) -> bool {
+        self.segment.as_ref().is_some_and(|open| open.items >= SEGMENT_ITEMS || open.number >= SEGMENT_RECORDS)
+    }
+
     /// The journal position of the next change to write; `None` if there is no timeline.
     pub fn next_position(&self) -> Option<u64> {
         self.segment.as_ref().map(|segment| segment.position).or_else(|| Some(self.anchors.front()?.position))

@@ -37,6 +37,9 @@ pub struct Ledger {
     /// The last snapshots of the databases that were announced as gone or emptied. Empty before feature version 17.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) vanished: BTreeSet<String>,
+    /// By database, the ticket of a run that only a long segment of the archive has asked for. Empty before feature version 19.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) extra_tickets: Map<String, u64>,
 }
 
 /// A timing that ALTER BACKUP SCHEDULE has replaced. Health needs it to know whether a run was missed before that.
@@ -81,6 +84,9 @@ pub(crate) struct Entry {
     /// Whether it is a copy that no job has confirmed. False before feature version 17.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) unconfirmed: bool,
+    /// See [`Ledger::is_extra`]. False before feature version 19.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) extra: bool,
 }
 
 impl Ledger {
@@ -102,6 +108,11 @@ impl Ledger {
     /// Whether the snapshot is a copy whose job was interrupted, so that it may lack objects although it is listed.
     pub fn is_unconfirmed(&self, label: &str) -> bool {
         self.entry(label).is_some_and(|entry| entry.unconfirmed)
+    }
+
+    /// Whether the snapshot was taken between two runs, because the archive had collected many changes.
+    pub fn is_extra(&self, label: &str) -> bool {
+        self.entry(label).is_some_and(|entry| entry.extra)
     }
 
     /// Whether retention may be running long after the newest backup.
@@ -149,9 +160,20 @@ impl Ledger {
         self.record(label, sequence);
     }
 
+    /// Records the snapshot of the run that was queued for `database` with this ticket.
+    pub(crate) fn record_run(&mut self, label: &str, sequence: u64, database: &String, ticket: u64) {
+        self.record(label, sequence);
+        let is_extra = self.extra_tickets.get(database) == Some(&ticket);
+        self.extra_tickets.remove(database);
+        if let Some(entry) = self.snapshots.get_mut(&label.to_owned()) {
+            entry.extra = is_extra;
+        }
+    }
+
     /// Records a snapshot. At the limit, evicts the oldest entry, whose snapshot then never expires unless adopted.
     pub(crate) fn record(&mut self, label: &str, sequence: u64) {
-        self.snapshots.insert(label.to_owned(), Entry { sequence, all_deleted: false, unconfirmed: false });
+        self.snapshots
+            .insert(label.to_owned(), Entry { sequence, all_deleted: false, unconfirmed: false, extra: false });
         if self.snapshots.len() > limits::MAX_LEDGER_SNAPSHOTS
             && let Some((oldest, _)) = self.snapshots.iter().min_by_key(|(_, entry)| entry.sequence)
         {

@@ -321,9 +321,11 @@ fn selected_by_rule<'a>(series: &[&'a Candidate], period: Period, count: u64, zo
                 misdated_periods.clear();
                 &mut periods
             };
-            // A damaged or unconfirmed snapshot is kept as long as an intact one would be, but uses up no period.
+            // A damaged or unconfirmed snapshot is kept as long as an intact one would be, but uses up no period. Nor
+            // does an extra one use up a place of `keep_last`, which would then cover three hours instead of a day.
+            let takes_period = one.is_intact() && !(one.is_extra && period == Period::Run);
             let has_room = (taken.len() as u64) < count;
-            let is_first = |number| if one.is_intact() { taken.insert(number) } else { !taken.contains(&number) };
+            let is_first = |number| if takes_period { taken.insert(number) } else { !taken.contains(&number) };
             kept.extend((has_room && period_of(one, period, zone).is_none_or(is_first)).then_some(*one));
         }
         kept

@@ -21,7 +21,7 @@ pub struct Candidate {
     /// Whose rules it is judged by.
     pub(super) role: Role,
     /// The number of its run. Later runs have higher numbers, whatever the clock says.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
     /// Whether a recovery may have set the numbers back, so that they do not give the order of all runs.
     pub(super) may_be_misnumbered: bool,
     pub(super) time_ms: u64,
@@ -32,6 +32,8 @@ pub struct Candidate {
     pub(super) is_verified: bool,
     /// Whether it only counts in this series, because another destination decides when it expires.
     pub(super) is_guest: bool,
+    /// Whether the archive asked for it between two runs.
+    pub(crate) is_extra: bool,
     /// `None` if unknown. A listing cannot tell whether DELETEs left any rows, so a pass checks before it deletes.
     pub(crate) has_rows: Option<bool>,
     pub(super) lost: LostPartitions,
@@ -130,6 +132,7 @@ fn candidate(
         is_held: point.held,
         is_verified,
         is_guest: members.is_guest(summary),
+        is_extra: ledger.is_some_and(|ledger| ledger.is_extra(label)),
         has_rows: Some(summary.new_bytes + summary.reused_bytes > 0 && !is_all_deleted),
         lost: point.lost.clone(),
     }

@@ -117,3 +117,13 @@ fn pending_segments_keep_their_snapshots_although_a_recovery_has_set_the_numbers
     plan.keep_for_pending_segments(2 * DAY, |_| true);
     assert_eq!(Vec::from_iter(plan.expiring().map(|one| one.id.label())), ["100"]);
 }
+
+#[test]
+fn extra_snapshots_take_no_place_of_keep_last() {
+    let (state, listed) = runs(8);
+    let mut series = retention::series(&state, record(&state), listed).remove("d0").unwrap();
+    series.iter_mut().for_each(|one| one.is_extra = ![0, 2, 5].contains(&one.sequence));
+    let plan = plan(&series, 7, &[(Period::Run, 2)], &Tally::default(), 0);
+    let kept = std::iter::repeat_n(Keep(Reason::Rule(Period::Run)), 6);
+    assert_eq!(decisions(&plan), Vec::from_iter([Expire, Expire].into_iter().chain(kept)));
+}

@@ -231,3 +231,32 @@ fn a_table_that_fills_the_journal_loses_only_its_own_history() {
         assert_eq!(past(&sample, START + 9, START + 1_000).unwrap(), before);
     }
 }
+
+#[test]
+fn a_snapshot_is_extra_only_if_nothing_but_a_long_segment_asked_for_it() {
+    for (items, requests, is_extra) in [
+        (100_000, "archive", true),
+        (99_999, "archive", false),
+        (100_000, "archive run", false),
+        (100_000, "run archive", false),
+    ] {
+        let mut sample = archiving();
+        let job = *sample.state.backups.keys().next().unwrap();
+        let record = sample.state.backups.get_mut(&job).unwrap();
+        (record.state, record.cleaned) = (crate::catalog::job::BackupState::Finished, true);
+        let open = sample.state.history.journals.get_mut(&sample.db).unwrap().archives.get_mut("s").unwrap();
+        (open.has_base, open.segment.as_mut().unwrap().items) = (true, items);
+        let (db, schedule) = (sample.db, "s".to_owned());
+        let change = |change| Command::Schedule { id: "s".to_owned(), change, now_ms: START };
+        let request =
+            Command::Undo(UndoChange::Archive { db, schedule, step: ArchiveStep::RequestSnapshot, now_ms: 0 });
+        for who in requests.split(' ') {
+            sample.ok(&if who == "run" { change(ScheduleChange::Run) } else { request.clone() });
+        }
+        let ticket = sample.state.find_schedule("s").unwrap().targets[&"db".to_owned()].ticket.unwrap();
+        let backup = Box::new(crate::command::NewBackup { label: "next".to_owned(), ..sample.new_backup() });
+        sample.ok(&change(ScheduleChange::Start { ticket, backup }));
+        let ledger = sample.state.ledger(sample.state.find_schedule("s").unwrap()).unwrap();
+        assert_eq!((ledger.is_extra("next"), ledger.extra_tickets.len()), (is_extra, 0), "{items}, {requests}");
+    }
+}
