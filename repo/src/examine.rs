@@ -1,20 +1,28 @@
 //! Gathers the evidence for the [verdict](crate::verdict) on one snapshot. Writes nothing.
 
-use crate::format::layout::{PackId, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::layout::{PackId, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::part_summary::Summarizer;
 use crate::format::root::Root;
 use crate::protect::lease::Remover;
 use crate::read::health::{Health, Wanted};
+use crate::read::part_summaries::IntactLayers;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, unless_transient};
 use crate::verdict::{Damage, DamageKind, Depth, Folder, Verdict};
-use crate::write::references::References;
+use crate::write::references::{Listing, References};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum damaged packs that one examination describes.
 const MAX_DESCRIBED_PACKS: usize = 10_000;
+/// This many examinations list the jobs that they need. Then one lists all packs.
+const OWN_LISTINGS: usize = 2;
+/// The same once they have listed [`MANY_PACKS`]. The next snapshot of a large database needs only a few more jobs.
+const OWN_LISTINGS_IF_LARGE: usize = 32;
+const MANY_PACKS: usize = 5_000;
 
 /// What the caller has just read, which saves requests. It can make a snapshot whole, but damage is always confirmed anew.
 #[derive(Default)]
@@ -23,7 +31,23 @@ pub(crate) struct Prior<'a> {
     /// The content of the info, if it was read after `folder` was listed.
     pub(crate) root: Option<Root>,
     pub(crate) packs: Option<&'a Packs>,
+    pub(crate) shared: Option<&'a Shared>,
     pub(crate) health: Option<&'a Health>,
+}
+
+/// What several examinations in a row read only once.
+#[derive(Default)]
+pub(crate) struct Shared {
+    layers: IntactLayers,
+    packs: futures::lock::Mutex<SharedListing>,
+}
+
+#[derive(Default)]
+struct SharedListing {
+    listing: Arc<Listing>,
+    /// How many examinations have listed their own jobs.
+    turns: usize,
+    has_all: bool,
 }
 
 impl Repository {
@@ -102,10 +126,17 @@ impl Repository {
             },
             (None, _) => return Err(self.several_infos(id, infos.len())),
         };
+        let own_layers = IntactLayers::default();
+        let layers = prior.shared.map_or(&own_layers, |shared| &shared.layers);
         let (of_meta, (references, mut found)) =
-            futures::try_join!(self.damage_in_meta(id, &root), self.read_references(id, &root))?;
+            futures::try_join!(self.damage_in_meta(id, &root), self.read_references(id, &root, layers))?;
         found.extend(of_meta);
-        let mut bad = self.bad_packs(&references, depth, prior.packs).await?;
+        let listing = match prior.shared.filter(|_| prior.packs.is_none()) {
+            Some(shared) => Some(self.shared_listing(shared, &references.jobs()).boxed().await?),
+            None => None,
+        };
+        let listed = prior.packs.or(listing.as_ref().map(|listing| &listing.packs));
+        let mut bad = self.bad_packs(&references, depth, listed).await?;
         if depth >= Depth::Records {
             let ids = [id.clone()].into();
             let health =
@@ -135,26 +166,31 @@ impl Repository {
     }
 
     /// The packs that the snapshot's manifest parts name, and the damage to those parts.
-    async fn read_references(&self, id: &SnapshotId, root: &Root) -> Result<(References, Vec<Damage>)> {
+    async fn read_references(
+        &self,
+        id: &SnapshotId,
+        root: &Root,
+        layers: &IntactLayers,
+    ) -> Result<(References, Vec<Damage>)> {
         let read = |name: String| {
             async move {
-                let error = match self.references_of(id, &name, |(), _| ()).await {
-                    Ok((references, ())) => return Ok((references, None)),
+                let error = match self.check_part(id, &name, layers).await {
+                    Ok(summary) => return Ok((summary, None)),
                     Err(error) => error,
                 };
                 let damage = Damage::of_read(self.layout.snapshot_object(id.label(), &name), error)?;
                 // A part whose layers are lost still names their packs.
-                let mut references = References::default();
-                if let Ok(reader) = unless_transient(self.manifest(id, &name).await)? {
-                    references.add_layers(reader.layers());
+                let mut named = Summarizer::default();
+                if let Ok(open) = unless_transient(self.open_part(id, &name).await)? {
+                    open.layered.iter().for_each(|part| named.add_layers(&part.layers));
                 }
-                Ok((references, Some(damage)))
+                Ok((Arc::new(named.finish()), Some(damage)))
             }
             .boxed()
         };
         let (mut all, mut found) = (References::default(), Vec::new());
-        for (references, damage) in concurrently(root.parts.to_vec(), read).await? {
-            all.include(&references);
+        for (summary, damage) in concurrently(root.parts.to_vec(), read).await? {
+            all.add_part(&summary);
             found.extend(damage);
         }
         Ok((all, found))
@@ -176,6 +212,27 @@ impl Repository {
         self.bad_among(doubtful, references, depth, &stored).await
     }
 
+    /// A listing that has the packs of these jobs, unless they are better listed by each examination itself.
+    async fn shared_listing(&self, shared: &Shared, jobs: &BTreeSet<PackPrefix>) -> Result<Arc<Listing>> {
+        let mut shared = shared.packs.lock().await;
+        let missing = jobs - &shared.listing.jobs;
+        let max_turns = if shared.listing.packs.len() > MANY_PACKS { OWN_LISTINGS_IF_LARGE } else { OWN_LISTINGS };
+        if shared.has_all || missing.is_empty() {
+            return Ok(Arc::clone(&shared.listing));
+        }
+        if shared.turns < max_turns {
+            let mut packs = self.packs_of(&missing).await?;
+            let listing = Arc::make_mut(&mut shared.listing);
+            listing.packs.append(&mut packs);
+            listing.jobs.extend(missing);
+            shared.turns += 1;
+        } else if !self.lists_by_folder {
+            let packs = self.all_packs().await?;
+            (shared.listing, shared.has_all) = (Arc::new(Listing { packs, jobs: BTreeSet::new() }), true);
+        }
+        Ok(Arc::clone(&shared.listing))
+    }
+
     async fn bad_among(
         &self,
         packs: Vec<PackId>,
@@ -189,11 +246,13 @@ impl Repository {
             match stored.get(&pack) {
                 None => _ = bad.insert(pack, DamageKind::Missing),
                 Some(stat) if !usage.fits(stat.bytes) => _ = bad.insert(pack, DamageKind::Corrupt),
-                Some(stat) => long_enough.push((pack, stat.bytes, usage.end)),
+                Some(stat) => long_enough.push((pack, *stat, usage.end)),
             }
         }
         if depth >= Depth::Footers {
-            bad.extend(self.without_footer(long_enough).await?.into_iter().map(|pack| (pack, DamageKind::Corrupt)));
+            bad.extend(
+                self.lacking_footers(long_enough).boxed().await?.into_iter().map(|pack| (pack, DamageKind::Corrupt)),
+            );
         }
         Ok(bad)
     }

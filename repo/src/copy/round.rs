@@ -10,7 +10,7 @@ use crate::read::bulk_listing::Selection;
 use crate::read::health::{Health, Wanted};
 use crate::read::snapshots::without_guards;
 use crate::repository::Repository;
-use crate::repository::objects::{Packs, concurrently, unless_transient};
+use crate::repository::objects::{Packs, concurrently_small, unless_transient};
 use crate::verdict::{Check, Damage, DamageKind, Depth, is_damage};
 use crate::verify::{PackContents, UsedPacks};
 use crate::write::references::References;
@@ -37,6 +37,8 @@ pub(super) struct Round<'a> {
     members: Vec<(Snapshot, Entry)>,
     failed: Vec<Entry>,
     references: References,
+    /// How the target last listed them.
+    stored: Packs,
     /// The packs to move, with their sizes in the source.
     wanted: BTreeMap<PackId, u64>,
     /// Those of them that the target has under a lock that is too weak.
@@ -50,8 +52,9 @@ pub(super) fn lost_info() -> Error {
 impl<'a> Round<'a> {
     /// Reads the next snapshots of `queue`.
     pub(super) async fn read(source: &'a Repository, target: &'a Repository, queue: &mut Queue) -> Result<Round<'a>> {
-        let (members, failed, references, wanted, weakly_locked) = Default::default();
-        let (mut round, mut count) = (Round { source, target, members, failed, references, wanted, weakly_locked }, 0);
+        let (members, failed, references, stored, wanted, weakly_locked) = Default::default();
+        let (mut round, mut count) =
+            (Round { source, target, members, failed, references, stored, wanted, weakly_locked }, 0);
         let next = Vec::from_iter(queue.iter().take(MAX_SNAPSHOTS).cloned());
         let mut reads = stream::iter(next)
             .map(|(id, info)| Snapshot::read(source, target, id, info).boxed())
@@ -152,7 +155,7 @@ impl<'a> Round<'a> {
     }
 
     /// Finds the packs to move. Those in `counted` are left out of the entries' sizes, and the others are added to it.
-    /// With `uses_cache`, a pack that was compared in the last few days is only listed.
+    /// With `uses_cache`, a pack that this process has compared is only listed, until either side changes.
     pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>, uses_cache: bool) -> Result<()> {
         let (source, target, jobs) = (self.source, self.target, self.references.jobs());
         let (offered, stored) = futures::try_join!(source.packs_of(&jobs), target.packs_of(&jobs))?;
@@ -167,9 +170,9 @@ impl<'a> Round<'a> {
                 reused.push((*pack, bytes));
             }
         }
-        let (cache, offered, stored, begun_ms) =
-            (target.summary_cache.as_ref().filter(|_| uses_cache), &offered, &stored, now_ms());
-        reused.retain(|(pack, _)| !cache.is_some_and(|cache| cache.was_compared(*pack, offered[pack], stored[pack])));
+        self.stored = stored;
+        let (offered, stored, begun_ms) = (&offered, &self.stored, now_ms());
+        reused.retain(|(pack, _)| !uses_cache || !target.checked(pack, stored[pack]).equals(offered[pack]));
         // A repair on either side may have left out blobs that no snapshot there needed. The footer hashes them all.
         let differs = |(pack, bytes): (PackId, u64)| {
             async move {
@@ -178,14 +181,17 @@ impl<'a> Round<'a> {
                 let (here, there) =
                     futures::join!(source.slice(&paths.0, footer.clone()), target.slice(&paths.1, footer));
                 let is_same = matches!((unless_transient(here)?, unless_transient(there)?), (Ok(a), Ok(b)) if a == b);
-                cache
-                    .filter(|_| is_same)
-                    .inspect(|cache| cache.record_comparison(pack, offered[&pack], stored[&pack], begun_ms));
+                if is_same {
+                    target.remember_check(&pack, stored[&pack], begun_ms, |one| {
+                        one.set_original(offered[&pack], begun_ms)
+                    });
+                }
                 Ok((!is_same).then_some((pack, bytes)))
             }
             .boxed()
         };
-        self.wanted.extend(concurrently(reused, differs).await?.into_iter().flatten());
+        let different = concurrently_small(reused, differs).await?;
+        self.wanted.extend(different.into_iter().flatten());
         for (snapshot, entry) in &mut self.members {
             for pack in snapshot.references.packs.keys() {
                 if let Some(bytes) = self.wanted.get(pack).filter(|_| counted.insert(*pack)) {
@@ -234,7 +240,7 @@ impl<'a> Round<'a> {
                 packs.extend(snapshot.references.packs.keys().copied());
             }
         }
-        self.weakly_locked = target.weakly_locked(packs.into_iter().collect()).await?;
+        self.weakly_locked = target.weakly_locked(packs.into_iter().collect(), &self.stored).await?;
         let stored = target.packs_of(&self.weakly_locked.iter().map(PackId::prefix).collect()).await?;
         for (pack, stat) in stored.into_iter().filter(|(pack, _)| self.weakly_locked.contains(pack)) {
             self.wanted.entry(pack).or_insert(stat.bytes);
@@ -261,11 +267,9 @@ impl<'a> Round<'a> {
     pub(super) async fn transfer(&mut self, mover: &dyn Mover, used: &UsedPacks) -> Result<()> {
         let (mut left, mut damaged) = (self.wanted.keys().copied().collect::<BTreeSet<_>>(), BTreeMap::new());
         while !left.is_empty() {
-            let users =
-                self.members.iter().filter(|(one, _)| one.references.packs.keys().any(|pack| left.contains(pack)));
-            let infos: Vec<_> = users.map(|(snapshot, _)| &snapshot.info).collect();
+            let parts = BTreeMap::from_iter(self.members.iter().flat_map(|(one, _)| one.parts_naming(&left)));
             let mut packs = Vec::new();
-            for contents in self.source.expected_blobs(&infos, &left).boxed().await? {
+            for contents in self.source.expected_blobs(parts.into_values().collect(), &left).boxed().await? {
                 left.remove(&contents.id);
                 let (bytes, is_metadata) = (self.wanted[&contents.id], self.references.packs[&contents.id].is_metadata);
                 let users = || self.members.iter().filter(|(one, _)| one.references.packs.contains_key(&contents.id));
@@ -344,7 +348,7 @@ impl<'a> Round<'a> {
         if snapshot.needs_lock {
             // A snapshot whose contents cannot be locked must not appear.
             let packs = snapshot.references.packs.keys().copied().collect();
-            retention = match unless_transient(target.lock_contents(&snapshot.info, packs).await)? {
+            retention = match unless_transient(target.lock_contents(&snapshot.info, packs, &self.stored).await)? {
                 Ok(retention) => retention,
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Err(being_deleted())),
                 Err(error) => return Ok(Err(error)),
@@ -358,15 +362,16 @@ impl<'a> Round<'a> {
         unless_transient(target.lock_info(&snapshot.id, retention).await)
     }
 
-    async fn check(&self, is_published: bool) -> Result<Vec<Result<()>>> {
+    async fn check(&mut self, is_published: bool) -> Result<Vec<Result<()>>> {
         let (target, mut results) = (self.target, Vec::new());
         let known = target.unusable_objects().await?;
-        let stored = target.packs_of(&self.references.jobs()).await?;
+        self.stored.clear();
+        self.stored = target.packs_of(&self.references.jobs()).await?;
         let labels = Vec::from_iter(self.members.iter().map(|(one, _)| one.id.label().to_owned()));
         for ((snapshot, _), folder) in
             self.members.iter().zip(target.label_folders(&labels, Selection::Scattered).await?)
         {
-            results.push(snapshot.check(target, &known, &stored, &without_guards(folder?.objects), is_published));
+            results.push(snapshot.check(target, &known, &self.stored, &without_guards(folder?.objects), is_published));
         }
         target.check_there().await.map(|()| results)
     }

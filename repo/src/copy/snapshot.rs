@@ -1,9 +1,11 @@
 //! The metadata of one snapshot on its way to the target.
 
 use crate::format::checksum::Checksum;
+use crate::format::fingerprint::Fingerprint;
 use crate::format::info::{MAX_INFO_BYTES, MetaRef, SnapshotInfo, StoredInfo, to_json};
-use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, checksum_in};
 use crate::format::meta::MAX_META_BYTES;
+use crate::format::part_summary::PartSummary;
 use crate::protect::guard::guard_of;
 use crate::protect::intent::Intent;
 use crate::read::snapshots::Folder;
@@ -20,6 +22,8 @@ use coffer_store::{ByteStream, PutOptions};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 pub(super) struct Snapshot {
     pub(super) id: SnapshotId,
@@ -29,6 +33,8 @@ pub(super) struct Snapshot {
     /// The meta, if it is not taken from the source as it is.
     other_meta: Option<Bytes>,
     pub(super) references: References,
+    /// For each of its manifest parts.
+    summaries: Vec<Arc<PartSummary>>,
     pub(super) is_present: bool,
     /// Whether it has lost its info in the target.
     pub(super) has_lost_info: bool,
@@ -75,9 +81,17 @@ impl Snapshot {
             snapshot.is_present |= found.kind == ObjectKind::Info;
             snapshot.may_have_locks = true;
         }
-        snapshot.references = source.references_in(&snapshot.info).await?;
+        snapshot.summaries = source.summaries_of(&snapshot.info).await?;
+        snapshot.references = References::of(&snapshot.summaries);
         snapshot.is_damaged = snapshot.is_present && !snapshot.has_intact_metadata(target).boxed().await?;
         Ok(snapshot)
+    }
+
+    /// Its manifest parts that name one of `packs`, each with the hash of what it expects in all of its packs.
+    pub(super) fn parts_naming(&self, packs: &BTreeSet<PackId>) -> Vec<(Fingerprint, (SnapshotId, String))> {
+        let all = self.info.manifests.iter().zip(&self.summaries);
+        let naming = all.filter(|(_, summary)| summary.packs().any(|pack| packs.contains(pack)));
+        naming.map(|(part, summary)| (summary.id, (self.id.clone(), part.name.clone()))).collect()
     }
 
     /// Whether the object belongs to another snapshot that may have the same label. Doris and StarRocks users reuse labels.
@@ -107,6 +121,7 @@ impl Snapshot {
             encoded_info,
             other_meta: None,
             references: References::default(),
+            summaries: Vec::new(),
             is_present: false,
             has_lost_info: false,
             is_new: false,

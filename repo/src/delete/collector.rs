@@ -13,6 +13,7 @@ use crate::delete::garbage::{Garbage, GarbageObject};
 use crate::delete::locked::Locked;
 use crate::delete::progress::PruneProgress;
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::part_summary::{AllPacks, Visited};
 use crate::format::root::Root;
 use crate::format::stray::Stray;
 use crate::protect::lease::{FoundLease, Remover};
@@ -25,6 +26,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{FutureExt, TryFutureExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 pub(crate) type ObjectKey = (SnapshotId, SnapshotObject);
 
@@ -89,7 +91,7 @@ pub(crate) struct Collector<'a> {
     /// What may come from the cache.
     pub(crate) source: Source,
     /// All packs, if they were listed. A part that names another may have lost its layers, and is read again.
-    pub(crate) stored: Option<BTreeSet<PackId>>,
+    pub(crate) stored: Option<Arc<BTreeSet<PackId>>>,
     /// The manifest parts that marking has read, and that name only `stored` packs.
     pub(super) whole_parts: BTreeSet<String>,
     /// The references of each `__info_` object. These objects are immutable, so each is read only once.
@@ -106,6 +108,23 @@ pub(crate) struct Collector<'a> {
     /// Whether the last sweep left garbage because its intent did not fit into the storage.
     pub(crate) kept_for_lack_of_space: bool,
     pub(crate) progress: PruneProgress,
+}
+
+type IsStored = Box<dyn Fn(&PackId) -> bool + Send + Sync>;
+
+/// What one marking has learned about packs, which most snapshots of a database have in common.
+struct Marking {
+    kept: Visited,
+    /// `None` unless all packs were listed.
+    are_stored: Option<AllPacks<IsStored>>,
+}
+
+impl Marking {
+    fn new(stored: Option<Arc<BTreeSet<PackId>>>) -> Marking {
+        let are_stored =
+            stored.map(|stored| AllPacks::new(Box::new(move |pack: &PackId| stored.contains(pack)) as IsStored));
+        Marking { kept: Visited::default(), are_stored }
+    }
 }
 
 impl Scan {
@@ -235,7 +254,7 @@ impl<'a> Collector<'a> {
         // Visit the newest snapshots first: they reference the most packs, and a snapshot that cannot reference the
         // remaining garbage is skipped.
         infos.sort_by(|a, b| b.0.timestamp().cmp(a.0.timestamp()));
-        let mut parts = Vec::new();
+        let (mut parts, mut marking) = (Vec::new(), Marking::new(self.stored.clone()));
         self.progress.begin("reading snapshots", infos.len());
         for key in infos {
             self.progress.advance(1);
@@ -261,10 +280,10 @@ impl<'a> Collector<'a> {
             }
             self.marked.insert(key);
             if parts.len() >= PARALLEL {
-                self.mark_parts(scan, std::mem::take(&mut parts), garbage).await?;
+                self.mark_parts(scan, std::mem::take(&mut parts), &mut marking, garbage).await?;
             }
         }
-        self.mark_parts(scan, parts, garbage).await?;
+        self.mark_parts(scan, parts, &mut marking, garbage).await?;
         for snapshot in scan.without_info() {
             if scan.has_writer(snapshot) {
                 self.mark_folder(scan, snapshot, garbage).await?;
@@ -277,29 +296,35 @@ impl<'a> Collector<'a> {
         self.mark_leases(scan, garbage).await
     }
 
-    async fn mark_parts(&mut self, scan: &Scan, parts: Vec<(ObjectKey, String)>, garbage: &mut Garbage) -> Result<()> {
-        let (repository, source, stored) = (self.repository, self.source, self.stored.as_ref());
-        let read = |(key, part): (ObjectKey, String)| {
-            async move {
-                let listed = SnapshotObject::parse(&part).and_then(|object| scan.stat(&key.0, &object));
-                let mut packs = repository.packs_named_by(&key.0, &part, listed, source).await;
-                if let Some((stored, named)) = stored.zip(packs.as_ref().ok())
-                    && repository.summary_cache.is_some()
-                    && !named.iter().all(|(pack, _)| stored.contains(pack))
-                {
-                    packs = repository.packs_named_by(&key.0, &part, listed, Source::Storage).await;
-                }
-                Ok((key, part, unless_transient(packs)?))
-            }
-            .boxed()
+    async fn mark_parts(
+        &mut self,
+        scan: &Scan,
+        parts: Vec<(ObjectKey, String)>,
+        marking: &mut Marking,
+        garbage: &mut Garbage,
+    ) -> Result<()> {
+        let repository = self.repository;
+        let read = |parts: Vec<(ObjectKey, String)>, source| {
+            concurrently(parts, move |(key, part): (ObjectKey, String)| {
+                Box::pin(async move {
+                    let listed = SnapshotObject::parse(&part).and_then(|object| scan.stat(&key.0, &object));
+                    let packs = unless_transient(repository.packs_named_by(&key.0, &part, listed, source).await)?;
+                    Ok((key, part, packs))
+                })
+            })
         };
-        let read = concurrently(parts, read).await?;
-        for (key, part, packs) in read {
+        let mut found = read(parts, self.source).await?;
+        if let Some(are_stored) = marking.are_stored.as_mut().filter(|_| repository.summary_cache.is_some()) {
+            let doubtful =
+                found.extract_if(.., |(.., packs)| packs.as_ref().is_ok_and(|one| !are_stored.holds_for(one)));
+            let doubtful = Vec::from_iter(doubtful.map(|(key, part, _)| (key, part)));
+            found.extend(read(doubtful, Source::Storage).await?);
+        }
+        for (key, part, packs) in found {
             match packs {
                 Ok(packs) => {
-                    packs.iter().for_each(|(pack, _)| garbage.keep_pack(pack));
-                    let is_whole =
-                        self.stored.as_ref().is_some_and(|stored| packs.iter().all(|(pack, _)| stored.contains(pack)));
+                    marking.kept.new_uses(&packs).for_each(|one| garbage.keep_pack(&one.pack));
+                    let is_whole = marking.are_stored.as_mut().is_some_and(|are_stored| are_stored.holds_for(&packs));
                     self.whole_parts.extend(is_whole.then_some(part));
                 }
                 // The snapshot was dropped after the scan, so its unreadable part protects nothing.
@@ -350,13 +375,17 @@ impl<'a> Collector<'a> {
     /// `__info_` object lists the parts. Returns false if a part is corrupt.
     pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
         let Some(objects) = scan.snapshots.get(id) else { return Ok(true) };
-        let mut is_intact = true;
-        for (object, _) in &objects.0 {
-            if !object.is_part() || !garbage.has_packs() || garbage.has_object(id, object) {
-                continue;
-            }
-            match unless_transient(self.repository.evidence_of_part(id, &object.name()).await)? {
-                Ok(evidence) => evidence.packs.iter().for_each(|pack| garbage.keep_pack(pack)),
+        let is_wanted =
+            |object: &SnapshotObject| object.is_part() && garbage.has_packs() && !garbage.has_object(id, object);
+        let parts = Vec::from_iter(objects.0.iter().filter(|(object, _)| is_wanted(object)).cloned());
+        let (repository, source, mut is_intact) = (self.repository, self.source, true);
+        let read = |(object, stat): (SnapshotObject, Stat)| {
+            async move { unless_transient(repository.packs_named_by(id, &object.name(), Some(stat), source).await) }
+                .boxed()
+        };
+        for read in concurrently(parts, read).await? {
+            match read {
+                Ok(summary) => summary.packs().for_each(|pack| garbage.keep_pack(pack)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) if error.kind() == ErrorKind::Corrupt => is_intact = false,
                 Err(error) => self.keep_for_unreadable(id, error, None, garbage),

@@ -21,6 +21,8 @@ pub(crate) struct Garbage {
     pub(crate) objects: BTreeMap<SnapshotId, Vec<GarbageObject>>,
     /// Whether the garbage includes objects of a job that never committed; see [`Intent::unfinished`].
     pub(crate) unfinished: bool,
+    /// For a dropped snapshot, the jobs that its markers name and no remaining snapshot does. Without an entry, it may be any.
+    pub(crate) ended_jobs: BTreeMap<SnapshotId, BTreeSet<PackPrefix>>,
 }
 
 impl Garbage {

@@ -154,7 +154,7 @@ impl Repository {
             }
         }
         let packs = self.packs_of(&folders).await?;
-        Ok(Garbage { packs, folders, objects: [(snapshot.clone(), objects)].into(), unfinished: false })
+        Ok(Garbage { packs, folders, objects: [(snapshot.clone(), objects)].into(), ..Garbage::default() })
     }
 
     /// Deletes the snapshot's `__info_` object, or else the `__drop_` marker that was just written to `marker_path`.

@@ -104,6 +104,19 @@ impl LayeredPart {
         [&HEADER[..], &stored.encode_to_vec()].concat()
     }
 
+    /// Identifies the content and the layers that hold it. An unchanged part keeps it in the next snapshot and in a copy.
+    pub(crate) fn content_key(&self) -> Checksum {
+        let mut hasher = blake3::Hasher::new();
+        hasher
+            .update(self.content.as_bytes())
+            .update(&[(self.head.part == CATALOG_PART).into(), self.layers.len() as u8]);
+        for Layer { pack, blob } in &self.layers {
+            hasher.update(pack.as_bytes()).update(&[pack.is_archived().into()]).update(blob.checksum.as_bytes());
+            hasher.update(&blob.offset.to_le_bytes()).update(&blob.length.to_le_bytes());
+        }
+        Checksum::finish(hasher.update(self.inline.as_deref().unwrap_or_default()))
+    }
+
     /// Parses what follows the [`HEADER`].
     pub(crate) fn parse(bytes: &[u8]) -> Result<LayeredPart> {
         let stored = StoredPart::decode(bytes).map_err(|error| Error::corrupt(error.to_string()))?;

@@ -17,6 +17,7 @@ pub(crate) mod native;
 pub(crate) mod outline;
 pub mod pack;
 mod pack_id;
+pub(crate) mod part_summary;
 pub mod plan;
 pub(crate) mod record;
 pub(crate) mod root;

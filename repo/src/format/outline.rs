@@ -1,9 +1,11 @@
 //! Reads from an encoded [`TabletRecord`] only what a commit needs. An incremental backup passes most records of its base
 //! on unchanged, and decoding them would allocate for every rowset and file.
 
+use crate::format::checksum::Checksum;
 use crate::format::info::Totals;
 use crate::format::layout::PackId;
 use crate::format::manifest::TabletRecord;
+use crate::format::pack::BlobEntry;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -26,8 +28,7 @@ pub(crate) struct Outline {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) pack: PackId,
-    pub(crate) offset: u64,
-    pub(crate) length: u64,
+    pub(crate) blob: BlobEntry,
 }
 
 impl Outline {
@@ -60,9 +61,10 @@ impl Outline {
     }
 
     fn add_file(&mut self, file: &[u8]) -> Result<()> {
-        let (mut pack, mut offset, mut length) = (&[][..], 0, 0);
+        let (mut checksum, mut pack, mut offset, mut length) = (&[][..], &[][..], 0, 0);
         for_each_field(file, |field| {
             match field {
+                Field::Bytes(2, value) => checksum = value,
                 Field::Bytes(3, value) => pack = value,
                 Field::Number(4, value) => offset = value,
                 Field::Number(5, value) => length = value,
@@ -70,15 +72,45 @@ impl Outline {
             }
             Ok(())
         })?;
-        let pack =
-            PackId::from_slice(pack).context(|| format!("a file of tablet {} in the manifest", self.tablet_id))?;
-        self.files.push(Extent { pack, offset, length });
+        let place = || format!("a file of tablet {} in the manifest", self.tablet_id);
+        let blob = BlobEntry { checksum: Checksum::from_slice(checksum).context(place)?, offset, length };
+        let pack = PackId::from_slice(pack).context(place)?;
+        self.files.push(Extent { pack, blob });
         Ok(())
     }
 
     pub(crate) fn totals(&self) -> Totals {
-        let bytes = self.files.iter().map(|file| file.length).fold(0, u64::saturating_add);
+        let bytes = self.files.iter().map(|file| file.blob.length).fold(0, u64::saturating_add);
         Totals { bytes, files: self.files.len() as u64, rows: self.rows, tablets: 1 }
+    }
+}
+
+/// The tablets of a manifest part, without their files.
+#[derive(Debug, Default)]
+pub(crate) struct PartTablets {
+    /// The id and version of each.
+    pub(crate) versions: Vec<(u64, u64)>,
+    /// By partition id, the totals over the tablets without DELETEs. A partition may appear several times.
+    pub(crate) partitions: Vec<(u64, Totals)>,
+    pub(crate) has_deletes: bool,
+    /// The size of their records.
+    pub(crate) record_bytes: usize,
+}
+
+impl PartTablets {
+    pub(crate) fn add(&mut self, tablet: &Outline) {
+        self.versions.push((tablet.tablet_id, tablet.version));
+        self.record_bytes += tablet.encoded.len();
+        match self.partitions.last_mut() {
+            _ if tablet.has_deletes => self.has_deletes = true,
+            Some((id, totals)) if *id == tablet.partition_id => *totals += tablet.totals(),
+            _ => self.partitions.push((tablet.partition_id, tablet.totals())),
+        }
+    }
+
+    /// Approximate memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.versions.capacity() * size_of::<(u64, u64)>() + self.partitions.capacity() * size_of::<(u64, Totals)>()
     }
 }
 
@@ -133,8 +165,10 @@ mod tests {
             assert_eq!((found.tablet_id, found.partition_id), (record.tablet_id, record.partition_id));
             assert_eq!((found.version, found.has_deletes), (record.version, !record.deletes.is_empty()));
             assert_eq!((found.totals().rows, found.totals().bytes), (record.rows, record.bytes()));
-            let extent =
-                |file: &FileRecord| Extent { pack: file.pack_id().unwrap(), offset: file.offset, length: file.length };
+            let extent = |file: &FileRecord| Extent {
+                pack: file.pack_id().unwrap(),
+                blob: BlobEntry { checksum: file.checksum().unwrap(), offset: file.offset, length: file.length },
+            };
             assert_eq!(found.files, record.files().map(extent).collect::<Vec<_>>());
         }
     }

@@ -106,6 +106,12 @@ impl FoundLease {
         of_backup.chain(&self.copying.unpublished).filter(|id| !self.verified.contains(id))
     }
 
+    /// The jobs whose packs a backup or a copy is, or was, writing.
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = PackPrefix> {
+        let of_backup = self.content.iter().flat_map(|lease| &lease.writes).map(|new| new.pack_prefix);
+        of_backup.chain(self.copying.prefixes.iter().copied())
+    }
+
     /// The snapshot of a global backup whose last write may still be on its way. Other jobs have a leader that cleans up again.
     pub(crate) fn awaited(&self, now_ms: u64) -> Option<&SnapshotId> {
         let lease = self.content.as_ref().ok().filter(|lease| lease.holder.starts_with(GLOBAL_BACKUP))?;

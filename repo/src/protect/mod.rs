@@ -8,6 +8,7 @@ pub(crate) mod lease;
 pub(crate) mod lock_policy;
 mod lock_properties;
 pub(crate) mod object_lock;
+mod pack_locks;
 mod required_lock;
 mod rewrite;
 mod unconfirmed;

@@ -2,7 +2,7 @@
 //!
 //! A backup locks its objects when it commits, so a failed upload leaves nothing locked. It extends the locks of the
 //! packs that it reuses, and locks `__info_` last: a locked `__info_` implies that all the snapshot's objects are
-//! locked at least as long.
+//! locked at least as long. [`super::pack_locks`] extends the locks of packs in steps.
 //!
 //! `__repo_info` is locked with every snapshot. Drops and prunes read its lock to learn that the repository uses Object
 //! Lock, so that even a cluster that attached without Object Lock settings does not hide locked objects behind delete
@@ -13,14 +13,13 @@ use crate::crypto::MAX_KEY_OBJECT_BYTES;
 use crate::crypto::unlock::read_keys;
 use crate::format::info::{MAX_REPO_INFO_BYTES, SnapshotInfo};
 use crate::format::layout::{ObjectKind, PackId, SnapshotId, timestamp_text};
-use crate::repository::objects::{concurrently, if_present};
+use crate::repository::objects::{Packs, concurrently, if_present};
 use crate::repository::{ObjectLock, Repository};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::lock::{LockMode, LockState, LockSupport, Retention};
 use coffer_store::{PutOptions, Store, from_bytes};
 use futures::FutureExt;
-use std::collections::BTreeSet;
 
 /// How many of the newest snapshots are searched for an earlier lock.
 const MAX_INFOS_TRIED: usize = 32;
@@ -163,7 +162,7 @@ impl Repository {
         self.describe_lock(self.lock_state(path).await?, clock).await
     }
 
-    async fn describe_lock(&self, state: LockState, clock: &mut Option<u64>) -> Result<Option<String>> {
+    pub(super) async fn describe_lock(&self, state: LockState, clock: &mut Option<u64>) -> Result<Option<String>> {
         if state == LockState::default() || !state.is_locked(self.store_time(clock).await?) {
             return Ok(None);
         }
@@ -214,18 +213,29 @@ impl Repository {
         Ok(locks)
     }
 
-    /// Locks a committed snapshot and the packs that it uses, if this handle has a retention period. Idempotent.
-    pub(crate) async fn lock_snapshot(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<()> {
-        let Some(retention) = self.lock_contents(info, packs).await? else { return Ok(()) };
+    /// Locks a committed snapshot and the packs that it uses, if this handle has a retention period. `stored` is a recent
+    /// listing of some of the packs. Idempotent.
+    pub(crate) async fn lock_snapshot(&self, info: &SnapshotInfo, packs: Vec<PackId>, stored: &Packs) -> Result<()> {
+        let Some(retention) = self.lock_contents(info, packs, stored).await? else { return Ok(()) };
         self.lock_info(&info.id()?, retention).await
     }
 
     /// Locks everything that a snapshot needs but its info, which need not exist yet. Returns the retention for the info.
-    pub(crate) async fn lock_contents(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<Option<Retention>> {
-        self.unless_adopted(self.try_lock_contents(info, packs).await)
+    pub(crate) async fn lock_contents(
+        &self,
+        info: &SnapshotInfo,
+        packs: Vec<PackId>,
+        stored: &Packs,
+    ) -> Result<Option<Retention>> {
+        self.unless_adopted(self.try_lock_contents(info, packs, stored).await)
     }
 
-    async fn try_lock_contents(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<Option<Retention>> {
+    async fn try_lock_contents(
+        &self,
+        info: &SnapshotInfo,
+        packs: Vec<PackId>,
+        stored: &Packs,
+    ) -> Result<Option<Retention>> {
         let Some(retention) = self.retention_from_now().await? else { return Ok(None) };
         let lock = |path: String| self.lock_strictly(path, retention).boxed();
         match self.store_info().await {
@@ -243,7 +253,7 @@ impl Repository {
                 if_present(self.lock_shared(&path, retention).await)?;
             }
         }
-        concurrently(packs, |pack| lock(self.layout.pack(&pack))).await?;
+        self.lock_packs(packs, stored, info.pack_prefix.parse()?, retention).boxed().await?;
         let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);
         let paths: Vec<String> = names.map(|name| self.layout.snapshot_object(&info.label, name)).collect();
         concurrently(paths, lock).await.map(|_| Some(retention))
@@ -325,7 +335,7 @@ impl Repository {
         }
     }
 
-    async fn lock_strictly(&self, path: String, wanted: Retention) -> Result<()> {
+    pub(super) async fn lock_strictly(&self, path: String, wanted: Retention) -> Result<()> {
         self.lock_object(&path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock_error(&path)))
     }
 
@@ -354,17 +364,6 @@ impl Repository {
 
     pub(crate) fn wants_compliance(&self) -> bool {
         self.object_lock.is_some_and(|lock| lock.mode == LockMode::Compliance)
-    }
-
-    /// Which of `packs` a backup in compliance mode must not reuse, because they are locked only in governance mode.
-    pub(crate) async fn weakly_locked(&self, packs: Vec<PackId>) -> Result<BTreeSet<PackId>> {
-        if !self.wants_compliance() {
-            return Ok(BTreeSet::new());
-        }
-        let check = |pack: PackId| {
-            async move { Ok(self.governance_lock(&self.layout.pack(&pack)).await?.map(|_| pack)) }.boxed()
-        };
-        Ok(concurrently(packs, check).await?.into_iter().flatten().collect())
     }
 
     /// Locks an object written outside a backup, such as a key object, for as long as the newest snapshot is locked.

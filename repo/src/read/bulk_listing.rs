@@ -18,6 +18,9 @@ const MIN_SCATTERED_LABELS: usize = 8;
 const MAX_ENTRIES_PER_LABEL: usize = 250;
 /// The pages of a listing come one after the other, so more labels than this are divided among concurrent listings.
 const MAX_LABELS_PER_LISTING: usize = 10_000;
+/// Labels with this many objects each, as those of a large database have, are divided by their objects instead.
+const MANY_OBJECTS: usize = 16;
+const OBJECTS_PER_LISTING: usize = 10_000;
 /// On S3, each further listing costs at most one more request.
 const MAX_LISTINGS: usize = 32;
 
@@ -51,8 +54,13 @@ impl Repository {
     pub(super) async fn bulk_listing(&self, labels: &[String], selection: Selection<'_>) -> Result<ByLabel> {
         let scanned = match selection {
             Selection::AllStartingWith(start) if labels.len() >= MIN_LABELS => {
-                let is_divided = labels.len() > MAX_LABELS_PER_LISTING && !self.store.has_folders();
-                let parts = if is_divided { divide(labels, MAX_LABELS_PER_LISTING) } else { vec![start] };
+                let objects = self.summary_cache.as_ref().map_or(0, |cache| cache.object_count(start));
+                let max_labels = match objects / labels.len() {
+                    per_label @ MANY_OBJECTS.. => (OBJECTS_PER_LISTING / per_label).max(1),
+                    _ => MAX_LABELS_PER_LISTING,
+                };
+                let is_divided = labels.len() > max_labels && !self.store.has_folders();
+                let parts = if is_divided { divide(labels, max_labels) } else { vec![start] };
                 self.scan_parts(start, &parts, MAX_SMALL_OBJECTS).await?
             }
             Selection::Scattered if labels.len() >= MIN_SCATTERED_LABELS && !self.store.has_folders() => {

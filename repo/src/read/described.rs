@@ -1,9 +1,7 @@
-//! Reads `__info_` objects and manifest parts through the [cache](crate::SummaryCache).
+//! Reads `__info_` objects through the [cache](crate::SummaryCache).
 
-use crate::format::fingerprint::{PackUse, PackUses};
 use crate::format::info::{SnapshotInfo, StoredInfo};
 use crate::format::layout::{SnapshotId, SnapshotObject};
-use crate::format::pack::BlobEntry;
 use crate::format::root::Root;
 use crate::format::summary::summarize;
 use crate::repository::Repository;
@@ -44,34 +42,5 @@ impl Repository {
             .iter()
             .for_each(|cache| cache.record_info(path, stat, Arc::clone(&described), Some(begun_ms)));
         described
-    }
-
-    /// The packs that a manifest part names. `listed` is `None` if the listing did not show the part.
-    pub(crate) async fn packs_named_by(
-        &self,
-        id: &SnapshotId,
-        part: &str,
-        listed: Option<Stat>,
-        source: Source,
-    ) -> Result<Arc<[PackUse]>> {
-        let (path, begun_ms) = (self.layout.snapshot_object(id.label(), part), now_ms());
-        let cache = self.summary_cache.as_ref().zip(listed);
-        if let Some(known) = cache.and_then(|(cache, stat)| cache.part(&path, stat, source)) {
-            return Ok(known);
-        }
-        cache.inspect(|(cache, _)| cache.forget_part(&path));
-        let (mut reader, mut uses) = (self.manifest(id, part).await?, PackUses::default());
-        reader.layers().iter().for_each(|layer| layer.packs().into_iter().for_each(|pack| uses.add(pack, &layer.blob)));
-        while let Some(tablet) = reader.next().await? {
-            for file in tablet.files() {
-                uses.add(
-                    file.pack_id()?,
-                    &BlobEntry { checksum: file.checksum()?, offset: file.offset, length: file.length },
-                );
-            }
-        }
-        let packs = uses.finish();
-        cache.inspect(|(cache, stat)| cache.record_part(&path, *stat, Arc::clone(&packs), begun_ms));
-        Ok(packs)
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod census;
 mod described;
 pub(crate) mod health;
 pub(crate) mod ownership;
+pub(crate) mod part_summaries;
 pub mod places;
 mod salvage;
 pub mod snapshots;

@@ -10,7 +10,9 @@
 //! nor a snapshot.
 
 pub(crate) mod advice;
+pub(crate) mod checked_packs;
 pub(crate) mod objects;
+mod pack_listing;
 pub(crate) mod parts;
 mod put;
 pub(crate) mod segment_cache;
@@ -27,11 +29,13 @@ use crate::format::pack::{self, BlobEntry};
 use crate::format::record::{Link, SegmentHead};
 use crate::format::side;
 use crate::verdict::stored::WrongRows;
+use checked_packs::Checked;
 use coffer_stdx::error::{Context, Damaged};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::lock::{LockMode, LockSupport};
 use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
 use futures::TryStreamExt;
+use objects::Stat;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -331,6 +335,18 @@ impl Repository {
     /// repository that shares the cache needs its own `key`.
     pub fn with_summary_cache(self, cache: &SummaryCache, key: u64) -> Repository {
         Repository { summary_cache: Some(cache.for_repository(key)), ..self }
+    }
+
+    /// What this process has checked of a pack that was just listed with `stat`.
+    pub(crate) fn checked(&self, pack: &PackId, stat: Stat) -> Checked {
+        let Some(cache) = &self.summary_cache else { return Checked::default() };
+        cache.checked_packs(|all, repository| all.get(repository, pack, stat, coffer_stdx::time::now_ms()))
+    }
+
+    /// Records the result of a check that began at `begun_ms`, after the pack was listed with `stat`.
+    pub(crate) fn remember_check(&self, pack: &PackId, stat: Stat, begun_ms: u64, change: impl FnOnce(&mut Checked)) {
+        let Some(cache) = &self.summary_cache else { return };
+        cache.checked_packs(|all, repository| all.update(repository, (pack, stat), begun_ms, change));
     }
 
     /// Declares that a recursive listing costs a request per folder, as on HDFS. Only the pack folders in use are then listed.

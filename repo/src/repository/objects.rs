@@ -1,6 +1,6 @@
 //! Bounded listings, reads and deletes that several repository operations share.
 
-use crate::format::layout::{ObjectKind, PackId, PackPrefix};
+use crate::format::layout::{ObjectKind, PackId};
 use crate::format::side::Side;
 use crate::format::stray::is_litter;
 use crate::repository::Repository;
@@ -12,7 +12,7 @@ use coffer_store::{Entry, ObjectInfo, read_all};
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Requests in flight per operation.
 pub(crate) const PARALLEL: usize = 16;
@@ -20,8 +20,6 @@ pub(crate) const PARALLEL: usize = 16;
 pub(crate) const PARALLEL_SMALL: usize = 64;
 /// Maximum entries in any folder except the pack folders.
 pub(crate) const MAX_SMALL_OBJECTS: usize = 1_000_000;
-/// One listing of all packs replaces one listing per job if there are at most this many packs per requested job.
-const PACKS_PER_LISTING: usize = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stat {
@@ -96,56 +94,6 @@ impl Repository {
     pub(crate) async fn list_small(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
         let object = |entry| if let Entry::Object(object) = entry { Some(object) } else { None };
         Ok(self.small_entries(folder).await?.into_iter().filter_map(object).collect())
-    }
-
-    pub(crate) async fn all_packs(&self) -> Result<Packs> {
-        Ok(self.packs_up_to(usize::MAX).await?.unwrap_or_default())
-    }
-
-    /// The packs that these jobs wrote.
-    pub(crate) async fn packs_of(&self, jobs: &BTreeSet<PackPrefix>) -> Result<Packs> {
-        if jobs.len() > 2
-            && !self.lists_by_folder
-            && self.summary_cache.as_ref().is_none_or(|cache| cache.pack_count() <= jobs.len() * PACKS_PER_LISTING)
-            && let Some(mut packs) = self.packs_up_to(jobs.len() * PACKS_PER_LISTING).await?
-        {
-            packs.retain(|pack, _| jobs.contains(&pack.prefix()));
-            return Ok(packs);
-        }
-        self.packs_in(jobs.iter().map(|job| self.layout.job_packs(job)).collect()).await
-    }
-
-    pub(crate) async fn packs_in(&self, folders: Vec<String>) -> Result<Packs> {
-        // One call walks many directories. Elsewhere, each folder is a request to the storage in any case.
-        let groups = folders.chunks(if self.may_be_mount_point() { MAX_BATCH_PATHS } else { 1 }).collect();
-        let listed = concurrently(groups, |group| self.packs_below(group, usize::MAX).boxed()).await?;
-        Ok(listed.into_iter().flatten().flatten().collect())
-    }
-
-    /// All packs; `None` if there are more than `limit`.
-    async fn packs_up_to(&self, limit: usize) -> Result<Option<Packs>> {
-        let packs = self.packs_below(&[self.layout.packs()], limit).await?;
-        let count = packs.as_ref().map_or(limit.saturating_add(1), Packs::len);
-        self.summary_cache.iter().for_each(|cache| cache.record_pack_count(count));
-        Ok(packs)
-    }
-
-    /// Lists the packs below one or more `folders`; `None` if there are more than `limit`.
-    async fn packs_below(&self, folders: &[String], limit: usize) -> Result<Option<Packs>> {
-        let doing = || format!("list '{}'", folders[0]);
-        let listing = match folders {
-            [folder] => self.store.entries(folder, true).await,
-            _ => self.store.scan(&Vec::from_iter(folders.iter().map(|folder| format!("{folder}/")))).await,
-        };
-        let (mut listing, mut packs) = (listing.context(doing)?, Packs::new());
-        while let Some(entry) = listing.try_next().await.context(doing)? {
-            let Entry::Object(object) = entry else { continue };
-            if packs.len() == limit {
-                return Ok(None);
-            }
-            packs.extend(self.layout.parse_pack(&object.path).map(|pack| (pack, Stat::from(&object))));
-        }
-        Ok(Some(packs))
     }
 
     /// Whether many objects are deleted with one request, and a folder by deleting its objects.

@@ -14,8 +14,7 @@ use crate::verdict::is_damage;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
-use futures::FutureExt;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 
 pub(crate) fn is_catalog(name: &str) -> bool {
     SnapshotObject::parse(name).is_some_and(|object| object.kind == ObjectKind::Manifest(CATALOG_PART))
@@ -29,22 +28,85 @@ pub(crate) enum Copies {
     Both,
 }
 
+/// A manifest part of which only the header has been read, or the whole object if it is layered.
+pub(crate) struct OpenPart {
+    reader: ManifestReader,
+    path: String,
+    pub(crate) layered: Option<LayeredPart>,
+}
+
+/// A part whose layers have been read and hashed, but not decompressed.
+pub(crate) struct FetchedPart {
+    pub(crate) open: OpenPart,
+    /// The bytes of each layer, and whether every copy that was read is intact.
+    layers: Result<Vec<(Bytes, bool)>>,
+    copies: Copies,
+}
+
+impl OpenPart {
+    /// See [`LayeredPart::content_key`].
+    pub(crate) fn content_key(&self) -> Option<Checksum> {
+        self.layered.as_ref().map(LayeredPart::content_key)
+    }
+}
+
+impl FetchedPart {
+    /// Whether the content can be assembled.
+    pub(crate) fn has_layers(&self) -> bool {
+        self.layers.is_ok()
+    }
+
+    /// The part, if it is layered and all copies that were read are intact.
+    pub(crate) fn if_intact(&self) -> Option<&LayeredPart> {
+        let is_intact = self.layers.as_ref().is_ok_and(|layers| layers.iter().all(|(_, is_intact)| *is_intact));
+        self.open.layered.as_ref().filter(|_| is_intact)
+    }
+
+    /// Decompresses the layers. A part with a lost layer opens too, because callers need to know its job and layers.
+    pub(crate) async fn into_reader(self) -> ManifestReader {
+        let FetchedPart { open: OpenPart { mut reader, path, layered }, layers, copies } = self;
+        let Some(part) = layered else { return reader };
+        let intact = layers.iter().flatten().take_while(|(_, is_intact)| *is_intact).map(|(bytes, _)| bytes.clone());
+        let intact = intact.collect();
+        let assembled = async {
+            let (part, layers) = (part.clone(), Vec::from_iter(layers?.into_iter().map(|(bytes, _)| bytes)));
+            offload(layers.iter().map(Bytes::len).sum(), move || part.assemble(&layers)).await
+        };
+        let assembled = assembled.await.context(|| format!("read manifest '{path}'"));
+        let of_layers =
+            assembled.as_ref().ok().filter(|_| copies == Copies::Both).map(|(of_layers, _)| of_layers.clone());
+        reader.continue_with(Expanded { part, intact, content: assembled.map(|(_, content)| content), of_layers });
+        reader
+    }
+}
+
 impl Repository {
     /// Read a manifest part.
     pub async fn manifest(&self, snapshot: &SnapshotId, name: &str) -> Result<ManifestReader> {
-        self.open_part(snapshot, name, Copies::FirstIntact).await
+        self.read_on(self.open_part(snapshot, name).await?).await
     }
 
-    pub(crate) async fn open_part(&self, snapshot: &SnapshotId, name: &str, copies: Copies) -> Result<ManifestReader> {
+    pub(crate) async fn open_part(&self, snapshot: &SnapshotId, name: &str) -> Result<OpenPart> {
         let path = self.layout.snapshot_object(snapshot.label(), name);
         // The name is checked before it becomes part of a request.
         checksum_in(name, "a manifest part")?;
         let body = self.store.get(&path, None).await.context(|| format!("read manifest '{path}'"))?;
         let mut reader = ManifestReader::new(body, snapshot, name, path.clone())?;
-        if let Some(part) = reader.read_if_layered().await? {
-            reader.continue_with(self.expand(part, &path, copies).boxed().await?);
-        }
-        Ok(reader)
+        Ok(OpenPart { layered: reader.read_if_layered().await?, reader, path })
+    }
+
+    pub(crate) fn read_on(&self, open: OpenPart) -> BoxFuture<'_, Result<ManifestReader>> {
+        Box::pin(async move { Ok(self.fetch_layers(open, Copies::FirstIntact).await?.into_reader().await) })
+    }
+
+    /// Only a transient error fails.
+    pub(crate) fn fetch_layers(&self, open: OpenPart, copies: Copies) -> BoxFuture<'_, Result<FetchedPart>> {
+        Box::pin(async move {
+            let layers = open.layered.iter().flat_map(|part| &part.layers);
+            let reads = Vec::from_iter(layers.map(|layer| self.read_layer(*layer, copies)));
+            let layers = unless_transient(try_join_all(reads).await);
+            Ok(FetchedPart { layers: layers.context(|| format!("read manifest '{}'", open.path))?, open, copies })
+        })
     }
 
     /// The meta of a snapshot whose `__meta_` object is a [placeholder](SnapshotMeta::placeholder).
@@ -59,22 +121,6 @@ impl Repository {
         let not_layered = || Error::corrupt(format!("snapshot {id} has no manifest part with its table definitions"));
         let content = self.manifest(id, name).await?.into_expanded().ok_or_else(not_layered)?.content?;
         parse_json(&content, name, crate::NEWEST_SNAPSHOT_VERSION)
-    }
-
-    /// Reads the layers. Only a transient error fails; callers need to know a part's job and layers even if it is lost.
-    async fn expand(&self, part: LayeredPart, path: &str, copies: Copies) -> Result<Expanded> {
-        let reads: Vec<_> = part.layers.iter().map(|layer| self.read_layer(*layer, copies)).collect();
-        let mut intact = Vec::new();
-        let assembled = async {
-            let layers = try_join_all(reads).await?;
-            intact.extend(layers.iter().take_while(|(_, is_intact)| *is_intact).map(|(bytes, _)| bytes.clone()));
-            let (part, layers) = (part.clone(), Vec::from_iter(layers.into_iter().map(|(bytes, _)| bytes)));
-            offload(layers.iter().map(Bytes::len).sum(), move || part.assemble(&layers)).await
-        };
-        let assembled = unless_transient(assembled.await.context(|| format!("read manifest '{path}'")))?;
-        let of_layers =
-            assembled.as_ref().ok().filter(|_| copies == Copies::Both).map(|(of_layers, _)| of_layers.clone());
-        Ok(Expanded { part, intact, content: assembled.map(|(_, content)| content), of_layers })
     }
 
     /// The layer's bytes, and whether every copy that was read is intact.

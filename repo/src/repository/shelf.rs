@@ -2,7 +2,8 @@
 
 use super::objects::Stat;
 use crate::format::checksum::Checksum;
-use std::collections::{BTreeSet, HashMap};
+use crate::format::fingerprint::Fingerprint;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// How long a read counts as recent.
@@ -88,29 +89,31 @@ impl<V: Clone> Shelf<V> {
     }
 }
 
-/// One copy of each distinct list, for as long as something uses it.
+/// One copy of each distinct value, for as long as something uses it.
 pub(super) struct Shared<T> {
-    lists: BTreeSet<Arc<[T]>>,
+    /// By their hashes, with their approximate memory.
+    values: HashMap<Fingerprint, (Arc<T>, usize)>,
     bytes: usize,
     max_bytes: usize,
     swept_ms: u64,
 }
 
-impl<T: Ord> Shared<T> {
+impl<T> Shared<T> {
     pub(super) fn new(max_bytes: usize) -> Shared<T> {
-        Shared { lists: BTreeSet::new(), bytes: 0, max_bytes, swept_ms: 0 }
+        Shared { values: HashMap::new(), bytes: 0, max_bytes, swept_ms: 0 }
     }
 
-    /// The copy to use; `None` if the list is new and does not fit.
-    pub(super) fn share(&mut self, list: Arc<[T]>, now_ms: u64) -> Option<Arc<[T]>> {
+    /// The copy to use; `None` if the value is new and does not fit.
+    pub(super) fn share(&mut self, id: Fingerprint, value: &Arc<T>, bytes: usize, now_ms: u64) -> Option<Arc<T>> {
         if now_ms.abs_diff(self.swept_ms) >= SWEEP_INTERVAL_MS {
-            self.lists.retain(|other| Arc::strong_count(other) > 1);
-            (self.bytes, self.swept_ms) = (self.lists.iter().map(|other| size_of_val(&**other)).sum(), now_ms);
+            self.values.retain(|_, (other, _)| Arc::strong_count(other) > 1);
+            (self.bytes, self.swept_ms) = (self.values.values().map(|(_, bytes)| bytes).sum(), now_ms);
         }
-        if self.bytes + size_of_val(&*list) <= self.max_bytes && self.lists.insert(Arc::clone(&list)) {
-            self.bytes += size_of_val(&*list);
+        if self.bytes + bytes <= self.max_bytes && !self.values.contains_key(&id) {
+            self.values.insert(id, (Arc::clone(value), bytes));
+            self.bytes += bytes;
         }
-        self.lists.get(&list).cloned()
+        self.values.get(&id).map(|(value, _)| Arc::clone(value))
     }
 }
 
@@ -120,7 +123,7 @@ fn known_ms((_, path): Key) -> u64 {
 }
 
 /// Whether a write after `now_ms` would change the modification time, which some storages round to seconds or omit.
-fn shows_later_writes(stat: Stat, now_ms: u64) -> bool {
+pub(super) fn shows_later_writes(stat: Stat, now_ms: u64) -> bool {
     let resolution_ms = if stat.modified_ms.is_multiple_of(1_000) { 2_000 } else { 20 };
     stat.modified_ms > 0 && now_ms.saturating_sub(stat.modified_ms) >= resolution_ms
 }
@@ -174,11 +177,12 @@ mod tests {
     }
 
     #[test]
-    fn equal_lists_take_room_once_and_only_while_they_are_used() {
-        let mut shared = Shared::<u8>::new(3);
-        let both = [0, 1].map(|_| shared.share([1, 2].into(), NOW).unwrap());
-        assert!(Arc::ptr_eq(&both[0], &both[1]) && shared.share([3, 4].into(), NOW + RECENT_MS).is_none());
+    fn equal_values_take_room_once_and_only_while_they_are_used() {
+        let mut shared = Shared::new(3);
+        let mut share = |value: u8, now_ms| shared.share(Fingerprint([value; 16]), &Arc::new(value), 2, now_ms);
+        let both = [0, 1].map(|_| share(1, NOW).unwrap());
+        assert!(Arc::ptr_eq(&both[0], &both[1]) && share(2, NOW + RECENT_MS).is_none());
         drop(both);
-        assert!(shared.share([3, 4].into(), NOW + 2 * RECENT_MS).is_some());
+        assert!(share(2, NOW + 2 * RECENT_MS).is_some());
     }
 }

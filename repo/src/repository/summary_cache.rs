@@ -4,15 +4,17 @@
 //! with the same name, size and modification time, and a failed read removes it. The name contains the hash of the
 //! content, so an entry cannot be wrong; it can only hide that the stored object has decayed.
 
+use super::checked_packs::CheckedPacks;
 use super::objects::Stat;
 use super::segment_cache::KnownSegments;
 use super::shelf::{Key, RECENT_MS, Shared, Shelf, Slot, Source};
 use crate::format::checksum::Checksum;
-use crate::format::fingerprint::PackUse;
 use crate::format::head::CompactHead;
 use crate::format::health::HealthRecord;
 use crate::format::index::BatchKeys;
-use crate::format::layout::{PackId, SnapshotId, SnapshotObject};
+use crate::format::layout::{SnapshotId, SnapshotObject};
+use crate::format::outline::PartTablets;
+use crate::format::part_summary::{Chunk, PartSummary};
 use crate::format::record::{Link, SegmentHead};
 use crate::format::root::Root;
 use crate::format::summary::SnapshotSummary;
@@ -24,15 +26,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Approximate memory for the `__info_` objects of all repositories. Those that do not fit are read each time.
 const MAX_INFO_BYTES: usize = 256 << 20;
-/// The same for the packs that manifest parts name.
+/// The same for each of the maps from manifest parts to their summaries.
 const MAX_PART_BYTES: usize = 128 << 20;
+/// The same for the packs that those summaries name: about four million distinct uses of a pack.
+const MAX_CHUNK_BYTES: usize = 256 << 20;
+/// The same for the tablets in the parts that recent backups have built on.
+const MAX_TABLET_BYTES: usize = 64 << 20;
+/// Stands for the repository in the key of something that is true in all of them.
+const ANYWHERE: u64 = u64::MAX;
+/// Stands for the listing of an entry that belongs to no single object.
+const UNLISTED: Stat = Stat { bytes: 0, modified_ms: 1 };
 /// The same for the records that recent restores have replayed.
 pub(crate) const MAX_REPLAYED_BYTES: usize = 32 << 20;
 /// Approximate memory of a summary, or of one property in it, without strings of unbounded length.
 const SUMMARY_BYTES: usize = 768;
 /// Approximate memory of a slot, a record's buffer or an object's name.
 pub(crate) const SMALL_BYTES: usize = 160;
-/// Approximate memory for the keys of index batches, for compared packs, and for the drop markers that no prune has seen.
+/// Approximate memory that sharing a value takes.
+const SHARED_BYTES: usize = 64;
+/// Approximate memory for the keys of index batches and for the drop markers that no prune has seen.
 const MAX_OTHER_BYTES: usize = 32 << 20;
 /// Maximum snapshots of one repository whose info can be read without a listing.
 const MAX_LOCATED: usize = 20_000;
@@ -44,6 +56,7 @@ const MAX_SCANS: usize = 64;
 #[non_exhaustive]
 pub struct SummaryCache {
     entries: Arc<Mutex<Entries>>,
+    checked: Arc<Mutex<CheckedPacks>>,
     repository: u64,
 }
 
@@ -57,12 +70,15 @@ pub(crate) struct Described {
 
 struct Entries {
     infos: Shelf<Arc<Described>>,
-    parts: Shelf<Arc<[PackUse]>>,
-    /// The distinct values of `parts`. Unchanged snapshots and copies share one.
-    lists: Shared<PackUse>,
+    parts: Shelf<Arc<PartSummary>>,
+    /// By the content key of a layered part. An entry of a repository says when the layers were last read there.
+    contents: Shelf<Arc<PartSummary>>,
+    /// The distinct values of `parts` and `contents`, and their distinct chunks.
+    summaries: Shared<PartSummary>,
+    chunks: Shared<Chunk>,
+    /// By content key.
+    tablets: Shelf<Arc<PartTablets>>,
     batches: Shelf<Arc<BatchKeys>>,
-    /// The packs whose footers a copy has found equal in its source and its target.
-    compared: Shelf<()>,
     repositories: BTreeMap<u64, Known>,
     /// Oldest first.
     replayed: VecDeque<Replayed>,
@@ -108,12 +124,24 @@ impl Default for Entries {
         Entries {
             infos: Shelf::new(MAX_INFO_BYTES),
             parts: Shelf::new(MAX_PART_BYTES),
-            lists: Shared::new(MAX_PART_BYTES),
+            contents: Shelf::new(MAX_PART_BYTES),
+            summaries: Shared::new(MAX_PART_BYTES),
+            chunks: Shared::new(MAX_CHUNK_BYTES),
+            tablets: Shelf::new(MAX_TABLET_BYTES),
             batches: Shelf::new(MAX_OTHER_BYTES),
-            compared: Shelf::new(MAX_OTHER_BYTES),
             repositories,
             replayed,
         }
+    }
+}
+
+impl Entries {
+    /// The copy of `summary` to keep; `None` if it does not fit.
+    fn share(&mut self, summary: &PartSummary, now_ms: u64) -> Option<Arc<PartSummary>> {
+        let share = |chunk: &Arc<Chunk>| self.chunks.share(chunk.id, chunk, SHARED_BYTES + chunk.bytes(), now_ms);
+        let chunks = summary.chunks.iter().map(share).collect::<Option<_>>()?;
+        let shared = Arc::new(PartSummary { id: summary.id, chunks, totals: summary.totals });
+        self.summaries.share(summary.id, &shared, SHARED_BYTES + summary.bytes(), now_ms)
     }
 }
 
@@ -140,7 +168,7 @@ impl std::fmt::Debug for SummaryCache {
 
 impl SummaryCache {
     pub(super) fn for_repository(&self, repository: u64) -> SummaryCache {
-        SummaryCache { entries: Arc::clone(&self.entries), repository }
+        SummaryCache { repository, ..self.clone() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -166,7 +194,7 @@ impl SummaryCache {
     }
 
     /// The packs that a manifest part names.
-    pub(crate) fn part(&self, path: &str, stat: Stat, source: Source) -> Option<Arc<[PackUse]>> {
+    pub(crate) fn part(&self, path: &str, stat: Stat, source: Source) -> Option<Arc<PartSummary>> {
         self.lock().parts.get(self.key(path), stat, source, now_ms())
     }
 
@@ -174,14 +202,58 @@ impl SummaryCache {
         self.lock().parts.remove(self.key(path));
     }
 
-    pub(crate) fn record_part(&self, path: &str, stat: Stat, list: Arc<[PackUse]>, read_ms: u64) {
-        let Entries { parts, lists, .. } = &mut *self.lock();
-        if let Some(value) = lists.share(list, read_ms) {
-            parts.put(
-                self.key(path),
-                Slot { value, bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms },
-            );
+    /// Returns the copy of the summary that is kept, or else the given one.
+    pub(crate) fn record_part(
+        &self,
+        path: &str,
+        stat: Stat,
+        summary: Arc<PartSummary>,
+        read_ms: u64,
+    ) -> Arc<PartSummary> {
+        let mut entries = self.lock();
+        let Some(value) = entries.share(&summary, read_ms) else { return summary };
+        let slot =
+            Slot { value: Arc::clone(&value), bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms };
+        entries.parts.put(self.key(path), slot);
+        value
+    }
+
+    /// The summary of a layered part with this content key. Unless `source` is [`Source::Index`], the layers were read in
+    /// this repository.
+    pub(crate) fn content(&self, key: Checksum, source: Source) -> Option<Arc<PartSummary>> {
+        let repository = if source == Source::Index { ANYWHERE } else { self.repository };
+        self.lock().contents.get((repository, key), UNLISTED, source, now_ms())
+    }
+
+    /// Like [`SummaryCache::record_part`], for a content whose layers were read at `read_ms`.
+    pub(crate) fn record_content(&self, key: Checksum, summary: Arc<PartSummary>, read_ms: u64) -> Arc<PartSummary> {
+        let mut entries = self.lock();
+        let Some(value) = entries.share(&summary, read_ms) else { return summary };
+        for repository in [self.repository, ANYWHERE] {
+            let (value, stat) = (Arc::clone(&value), UNLISTED);
+            let slot = Slot { value, bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms };
+            entries.contents.put((repository, key), slot);
         }
+        value
+    }
+
+    /// Forgets that the layers were read in this repository.
+    pub(crate) fn forget_layers(&self, key: Checksum) {
+        self.lock().contents.remove((self.repository, key));
+    }
+
+    pub(crate) fn tablets(&self, key: Checksum) -> Option<Arc<PartTablets>> {
+        self.lock().tablets.get((ANYWHERE, key), UNLISTED, Source::Index, now_ms())
+    }
+
+    pub(crate) fn record_tablets(&self, key: Checksum, value: Arc<PartTablets>) {
+        let slot = Slot { bytes: SMALL_BYTES + value.bytes(), value, stat: UNLISTED, read_ms: None, used_ms: now_ms() };
+        self.lock().tablets.put((ANYWHERE, key), slot);
+    }
+
+    /// Gives `look` what has been checked of packs, and the key of this repository in it.
+    pub(super) fn checked_packs<T>(&self, look: impl FnOnce(&mut CheckedPacks, u64) -> T) -> T {
+        look(&mut self.checked.lock().unwrap_or_else(PoisonError::into_inner), self.repository)
     }
 
     /// Forgets what belongs to the repositories whose keys `is_used` rejects.
@@ -215,20 +287,6 @@ impl SummaryCache {
     pub(crate) fn record_batch(&self, path: &str, stat: Stat, value: Arc<BatchKeys>, read_ms: u64) {
         let bytes = SMALL_BYTES + size_of_val(&*value.snapshots) + size_of_val(&*value.segments);
         self.lock().batches.put(self.key(path), Slot { value, bytes, stat, read_ms: Some(read_ms), used_ms: read_ms });
-    }
-
-    fn comparison(&self, pack: PackId, source: Stat) -> Key {
-        self.key(&format!("{pack} {} {}", source.bytes, source.modified_ms))
-    }
-
-    /// Whether a pack of this repository was compared with its original in the last few days, and neither has changed.
-    pub(crate) fn was_compared(&self, pack: PackId, source: Stat, stat: Stat) -> bool {
-        self.lock().compared.get(self.comparison(pack, source), stat, Source::Known, now_ms()).is_some()
-    }
-
-    pub(crate) fn record_comparison(&self, pack: PackId, source: Stat, stat: Stat, read_ms: u64) {
-        let slot = Slot { value: (), bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms };
-        self.lock().compared.put(self.comparison(pack, source), slot);
     }
 
     /// The health records that were read in the last 15 minutes.

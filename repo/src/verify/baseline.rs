@@ -7,9 +7,10 @@ use super::request::Scope;
 use crate::delays::ABANDONED_BASELINE_MS;
 use crate::format::checksum::Checksum;
 use crate::format::fingerprint::Fingerprint;
+use crate::format::layout::PackId;
 use crate::format::side;
 use crate::repository::Repository;
-use crate::repository::objects::unless_transient;
+use crate::repository::objects::{Stat, unless_transient};
 use coffer_stdx::Result;
 use coffer_stdx::simulation::is_planted;
 
@@ -17,6 +18,12 @@ use coffer_stdx::simulation::is_planted;
 const HEADER: &[u8; 12] = b"CFRBASE\n\x01\0\0\0";
 /// Further objects are checked by every job.
 const MAX_FINGERPRINTS: usize = 16_000_000;
+/// The baselines that a check before an expiry consults.
+const MAX_CONSULTED: usize = 4;
+
+pub(super) fn fingerprint(pack: &PackId, stat: &Stat) -> Fingerprint {
+    Fingerprint::of(pack.as_bytes(), stat.bytes, stat.modified_ms)
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Baseline {
@@ -58,13 +65,31 @@ impl Repository {
         let newest =
             listed.iter().filter(|one| one.path.starts_with(&start)).max_by_key(|one| one.modified_ms).cloned();
         let Some(newest) = newest else { return Ok(Baseline { start, ..Baseline::default() }) };
-        let bytes = self.read_side(side::BASELINE, &newest.path).await?.transpose()?.unwrap_or_default();
-        let has_exact_name = newest.path[start.len()..].parse::<Checksum>().is_ok();
-        let known = decode(&bytes).filter(|_| has_exact_name).unwrap_or_default();
+        let known = self.fingerprints_in(&newest.path).await?;
         listed.retain(|one| {
             one.path.starts_with(&start) || newest.modified_ms.saturating_sub(one.modified_ms) > ABANDONED_BASELINE_MS
         });
         Ok(Baseline { known, next: Vec::new(), start, outdated: listed.into_iter().map(|one| one.path).collect() })
+    }
+
+    /// What the most recent baselines have, whichever schedules wrote them.
+    pub(super) async fn newest_baselines(&self) -> Result<Baseline> {
+        let mut listed = unless_transient(self.list_small(&self.layout.baselines()).await)?.unwrap_or_default();
+        listed.sort_by_key(|one| std::cmp::Reverse(one.modified_ms));
+        listed.truncate(MAX_CONSULTED);
+        let mut known = Vec::new();
+        for one in listed {
+            known.extend(unless_transient(self.fingerprints_in(&one.path).await)?.unwrap_or_default());
+        }
+        known.sort_unstable();
+        Ok(Baseline { known, ..Baseline::default() })
+    }
+
+    async fn fingerprints_in(&self, path: &str) -> Result<Vec<Fingerprint>> {
+        let bytes = self.read_side(side::BASELINE, path).await?.transpose()?.unwrap_or_default();
+        let has_exact_name =
+            path.rsplit_once('/').and_then(|(_, name)| name.split_once('.')?.1.parse::<Checksum>().ok()).is_some();
+        Ok(decode(&bytes).filter(|_| has_exact_name).unwrap_or_default())
     }
 
     /// Stores the next baseline. If the storage has refused to record damage, it deletes the old one instead, which still

@@ -8,7 +8,7 @@ use crate::format::health::PackDamage;
 use crate::format::layout::PackId;
 use crate::format::pack::{self, BlobEntry, FOOTER_BYTES, Footer, HEADER_BYTES};
 use crate::repository::Repository;
-use crate::repository::objects::{PARALLEL, concurrently};
+use crate::repository::objects::{PARALLEL_SMALL, concurrently};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -82,9 +82,9 @@ impl Repository {
         let check = move |pack: PackContents| {
             async move { Ok::<_, Error>(damage_of(self.check_pack(&pack, depth, progress).await)?.err().map(|_| pack.id)) }.boxed()
         };
-        let at_once = if depth == Depth::Full { FULL_READS } else { PARALLEL };
-        let checks: Vec<_> = packs.into_iter().map(check).collect();
-        let suspects: Vec<Option<PackId>> = stream::iter(checks).buffer_unordered(at_once).try_collect().await?;
+        let at_once = if depth == Depth::Full { FULL_READS } else { PARALLEL_SMALL };
+        let suspects: Vec<Option<PackId>> =
+            stream::iter(packs).map(check).buffer_unordered(at_once).boxed().try_collect().await?;
         Ok(suspects.into_iter().flatten().collect())
     }
 

@@ -1,16 +1,16 @@
 //! The first step of a verification: checks the metadata and lists the packs to read.
 
-use super::baseline::Baseline;
+use super::baseline::{Baseline, fingerprint};
 use super::check::PackContents;
 use super::metadata::{Inherited, Part, Reading, SnapshotHead, Source};
 use super::references::{DatabaseUse, Referenced, References, SelectedPack};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Verified};
-use super::rotation;
 use super::segments::ArchiveFindings;
 use super::unread::{Tracker, Unread};
 use crate::format::layout::{PackId, SnapshotId};
 use crate::format::pack::FOOTER_BYTES;
+use crate::format::part_summary::Visited;
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
 use crate::read::health::Health;
@@ -236,7 +236,7 @@ impl Repository {
         let (mut all, mut unknown) = (Vec::new(), Vec::new());
         for (id, stat) in listed {
             let Some(found) = references.packs.get(id) else { continue };
-            let fingerprint = rotation::fingerprint(id, stat);
+            let fingerprint = fingerprint(id, stat);
             all.push((*id, fingerprint));
             if !baseline.has(fingerprint) && !references.selection.has_pack(id) {
                 unknown.push((*id, stat.bytes, found.end));
@@ -259,26 +259,28 @@ impl Repository {
         references: &mut References,
         tracker: &mut Option<Tracker<'_>>,
     ) -> Result<()> {
+        let mut visited = Visited::default();
         for head in heads.iter_mut() {
-            head.pack_uses().for_each(|(pack, _)| _ = references.add_pack(*pack));
+            head.uses.iter().flat_map(|part| visited.new_uses(part)).for_each(|one| _ = references.add_pack(one.pack));
             head.uses.retain(|_| head.reading == Reading::Nothing);
             let Some(source) = head.source.clone() else { continue };
             let database = references.databases.entry(source).or_default();
             database.name.clone_from(&head.database);
             database.snapshots.push(head.id.clone());
         }
-        let mut parts = self.parts(heads);
+        let plan = Tracker::plan(tracker.as_ref(), heads);
+        let mut parts = self.planned_parts(heads, Some(&plan));
         while let Some((index, path, part)) = parts.try_next().await? {
             let part = part.unwrap_or_else(|problem| Part { lost: Some(problem), ..Part::default() });
             heads[index]
                 .uses
-                .extend(tracker.as_ref().filter(|tracker| tracker.seems_unchanged(index)).map(|_| part.pack_uses()));
-            heads[index].damage.extend(part.lost.map(|problem| (path, problem)));
+                .extend(tracker.as_ref().filter(|tracker| tracker.seems_unchanged(index)).and(part.summary.clone()));
+            heads[index].damage.extend(part.lost.clone().map(|problem| (path, problem)));
             part.files.iter().for_each(|file| references.add(file));
             let with_data = || part.files.iter().filter(|file| file.partition.is_some()).map(|file| file.pack);
             let database = heads[index].source.as_ref().and_then(|source| references.databases.get_mut(source));
             database.into_iter().for_each(|database| database.packs.extend(with_data()));
-            tracker.iter_mut().for_each(|tracker| tracker.add(index, &heads[index], &part.files));
+            tracker.iter_mut().for_each(|tracker| tracker.add(index, &heads[index], &part));
         }
         Ok(())
     }

@@ -3,17 +3,19 @@
 use super::report::{Finding, MISSING, damage_of};
 use super::request::Scope;
 use crate::format::checksum::Checksum;
-use crate::format::fingerprint::{Fingerprint, PackUse, PackUses};
+use crate::format::fingerprint::Fingerprint;
 use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo};
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, check_label, checksum_in};
 use crate::format::manifest_reader::ManifestReader;
+use crate::format::outline::Outline;
 use crate::format::pack::BlobEntry;
+use crate::format::part_summary::{PartSummary, Summarizer};
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
 use crate::read::census::LabelFolder;
 use crate::repository::Repository;
 use crate::repository::objects::{Stat, concurrently_small};
-use crate::repository::parts::is_catalog;
+use crate::repository::parts::{OpenPart, is_catalog};
 use crate::repository::shelf;
 use crate::repository::summary_cache::Described;
 use crate::verdict::{Folder, Verdict};
@@ -21,8 +23,8 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Maximum number of manifest parts held in memory at once.
 const MAX_CONCURRENT_PARTS: usize = 4;
@@ -68,7 +70,9 @@ pub(super) struct SnapshotHead {
     /// The name of each manifest part, and how it was listed.
     pub(super) parts: Vec<(String, Option<Stat>)>,
     /// For each part, the packs that it names. Only a scheduled verification fills this.
-    pub(super) uses: Vec<Arc<[PackUse]>>,
+    pub(super) uses: Vec<Arc<PartSummary>>,
+    /// The positions of the parts that tell an inventory nothing new, although it reads others.
+    pub(super) unneeded_parts: BTreeSet<usize>,
     /// The name that a segment of the archive after this snapshot has.
     pub(super) segment: Option<PackPrefix>,
     /// Pack prefixes of the jobs whose packs the snapshot uses, if `__info_` records them.
@@ -87,13 +91,34 @@ pub(super) struct Part {
     pub(super) tablets: BTreeMap<u64, u64>,
     /// Why the part's layers cannot be read. `files` then has only the layers.
     pub(super) lost: Option<String>,
+    /// `None` if it is `lost`.
+    pub(super) summary: Option<Arc<PartSummary>>,
+    /// Whether `files` and `tablets` were left empty, because an earlier part had the same.
+    pub(super) is_repeated: bool,
 }
 
-impl Part {
-    pub(super) fn pack_uses(&self) -> Arc<[PackUse]> {
-        let mut uses = PackUses::default();
-        self.files.iter().for_each(|file| uses.add(file.pack, &file.blob));
-        uses.finish()
+/// Which parts an inventory reads, and which of them it need not decode.
+pub(super) struct PartPlan {
+    /// The positions of the snapshots, in the order of reading.
+    pub(super) order: Vec<(usize, Repeats)>,
+    /// For each content that was decoded, the position of the last snapshot for which that was done.
+    pub(super) decoded: Mutex<HashMap<Checksum, usize>>,
+}
+
+/// The parts of a snapshot whose files are not needed again.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Repeats {
+    None,
+    /// Those that it shares with the snapshot at one of these positions.
+    Of {
+        first: usize,
+        last: usize,
+    },
+}
+
+impl PartPlan {
+    fn with<T>(&self, look: impl FnOnce(&mut HashMap<Checksum, usize>) -> T) -> T {
+        look(&mut self.decoded.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -125,10 +150,6 @@ impl SnapshotHead {
 
     pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
         self.jobs.as_ref().is_none_or(|own| own.iter().any(|job| jobs.contains(job)))
-    }
-
-    pub(super) fn pack_uses(&self) -> impl Iterator<Item = &PackUse> {
-        self.uses.iter().flat_map(|part| part.iter())
     }
 
     fn describe(&mut self, Described { summary, root }: &Described, listing: &[(SnapshotObject, Stat)]) -> Result<()> {
@@ -207,6 +228,7 @@ impl Repository {
                 is_listed_whole: false,
                 parts: Vec::new(),
                 uses: Vec::new(),
+                unneeded_parts: BTreeSet::new(),
                 segment: None,
                 jobs: None,
                 others: guards.map(|(guard, _)| guard.clone()).collect(),
@@ -276,21 +298,40 @@ impl Repository {
 
     /// Reads the manifest parts of `heads`, in order, as far as their [`Reading`] includes them.
     pub(super) fn parts<'a>(&'a self, heads: &[SnapshotHead]) -> BoxStream<'a, Result<ReadPart>> {
+        self.planned_parts(heads, None)
+    }
+
+    /// Like [`Repository::parts`]. With a `plan`, it follows that, and leaves out the unneeded parts.
+    pub(super) fn planned_parts<'a>(
+        &'a self,
+        heads: &[SnapshotHead],
+        plan: Option<&'a PartPlan>,
+    ) -> BoxStream<'a, Result<ReadPart>> {
+        let in_order = || Vec::from_iter((0..heads.len()).map(|index| (index, Repeats::None)));
         let mut runs = Vec::<(usize, Vec<_>)>::new();
-        for (index, head) in heads.iter().enumerate().filter(|(_, head)| head.reading >= Reading::Manifests) {
+        for (index, repeats) in plan.map_or_else(in_order, |plan| plan.order.clone()) {
+            let head = &heads[index];
             let at_once = if head.bytes < SMALL_BYTES { MAX_CONCURRENT_SMALL_PARTS } else { MAX_CONCURRENT_PARTS };
-            let parts = head.parts.iter().map(|(name, stat)| (index, head.id.clone(), name.clone(), *stat));
+            let is_read = |at: &usize| {
+                head.reading >= Reading::Manifests && (plan.is_none() || !head.unneeded_parts.contains(at))
+            };
+            let parts = (0..head.parts.len())
+                .filter(is_read)
+                .map(|at| (index, repeats, head.id.clone(), head.parts[at].clone()));
             match runs.last_mut() {
                 Some((same, run)) if *same == at_once => run.extend(parts),
+                _ if head.reading == Reading::Nothing => {}
                 _ => runs.push((at_once, parts.collect())),
             }
         }
-        let read = move |(index, id, name, stat): (usize, SnapshotId, String, Option<Stat>)| {
+        let read = move |(index, repeats, id, (name, stat)): (usize, Repeats, SnapshotId, (String, Option<Stat>))| {
             async move {
                 let (path, begun_ms) = (self.layout.snapshot_object(id.label(), &name), now_ms());
-                let part = damage_of(self.read_part(&id, &name).await)?;
-                match (&self.summary_cache, part.as_ref().ok().filter(|part| part.lost.is_none()).zip(stat)) {
-                    (Some(cache), Some((part, stat))) => cache.record_part(&path, stat, part.pack_uses(), begun_ms),
+                let reading =
+                    async { self.read_unless_repeated(self.open_part(&id, &name).await?, plan, index, repeats).await };
+                let part = damage_of(reading.await)?;
+                match (&self.summary_cache, part.as_ref().ok().and_then(|part| part.summary.clone()).zip(stat)) {
+                    (Some(cache), Some((summary, stat))) => _ = cache.record_part(&path, stat, summary, begun_ms),
                     (Some(cache), None) => cache.forget_part(&path),
                     (None, _) => {}
                 }
@@ -301,13 +342,41 @@ impl Repository {
         stream::iter(runs).flat_map(move |(at_once, run)| stream::iter(run).map(read).buffered(at_once)).boxed()
     }
 
+    async fn read_unless_repeated(
+        &self,
+        open: OpenPart,
+        plan: Option<&PartPlan>,
+        index: usize,
+        repeats: Repeats,
+    ) -> Result<Part> {
+        let Some((plan, key)) = plan.zip(open.content_key()) else { return self.read_opened(open).await };
+        if let Repeats::Of { first, last } = repeats
+            && plan.with(|decoded| decoded.get(&key).is_some_and(|at| (first..=last).contains(at)))
+            && let Some(summary) = self.known_content(key, shelf::Source::Index)
+        {
+            return Ok(Part { summary: Some(summary), is_repeated: true, ..Part::default() });
+        }
+        let part = self.read_opened(open).await?;
+        plan.with(|decoded| decoded.extend(part.summary.as_ref().map(|_| (key, index))));
+        Ok(part)
+    }
+
     pub(super) async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
-        let mut reader = self.manifest(id, name).await?;
-        let mut part = match read_records(&mut reader).await {
-            read if reader.layers().is_empty() => read?,
-            read => damage_of(read)?.unwrap_or_else(|problem| Part { lost: Some(problem), ..Part::default() }),
+        self.read_opened(self.open_part(id, name).await?).await
+    }
+
+    async fn read_opened(&self, open: OpenPart) -> Result<Part> {
+        let (key, begun_ms) = (open.content_key(), now_ms());
+        let reader = self.read_on(open).await?;
+        let layers = reader.layers().to_vec();
+        let mut part = match read_records(reader).await {
+            Ok((part, summary)) => Part { summary: Some(self.record_content(key, Ok(summary), begun_ms)?), ..part },
+            Err(error) if layers.is_empty() => return Err(error),
+            Err(error) => {
+                Part { lost: damage_of(self.record_content(key, Err(error), begun_ms))?.err(), ..Part::default() }
+            }
         };
-        for layer in reader.layers() {
+        for layer in layers {
             part.files.extend(layer.packs().map(|pack| FileUse { pack, blob: layer.blob, partition: None }));
         }
         Ok(part)
@@ -351,17 +420,17 @@ impl Repository {
     }
 }
 
-async fn read_records(reader: &mut ManifestReader) -> Result<Part> {
-    let mut part = Part::default();
-    while let Some(tablet) = reader.next().await? {
+async fn read_records(reader: ManifestReader) -> Result<(Part, Arc<PartSummary>)> {
+    let mut summary = Summarizer::default();
+    summary.add_layers(reader.layers());
+    let add = |(part, summary): &mut (Part, Summarizer), tablet: Outline| {
+        let partition = Some(tablet.partition_id);
         *part.tablets.entry(tablet.partition_id).or_default() += 1;
-        for file in tablet.files() {
-            let checksum = Checksum::from_slice(&file.blake3)?;
-            let blob = BlobEntry { checksum, offset: file.offset, length: file.length };
-            part.files.push(FileUse { pack: file.pack_id()?, blob, partition: Some(tablet.partition_id) });
-        }
-    }
-    Ok(part)
+        part.files.extend(tablet.files.iter().map(|file| FileUse { pack: file.pack, blob: file.blob, partition }));
+        summary.add_tablet(&tablet);
+    };
+    let ((part, summary), _) = reader.fold_outlines((Part::default(), summary), add).await?;
+    Ok((part, Arc::new(summary.finish())))
 }
 
 fn includes(scope: &Scope, inherited: Inherited<'_>, summary: &SnapshotSummary) -> bool {

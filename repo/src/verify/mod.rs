@@ -7,7 +7,7 @@
 //! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent
 //! drop is not mistaken for damage.
 //!
-//! Modules, bottom to top: `request`, `hasher` | `baseline`, `report`, `check`, `metadata` | `drills`,
+//! Modules, bottom to top: `request`, `hasher`, `read_ranges` | `baseline`, `report`, `check`, `metadata` | `drills`, `footers`,
 //! `references`, `rotation`, `unread`, `used_packs` | `segments` | `inventory`, `impact`, `rebuild` | `archive` |
 //! `conclusion`, `quick`, `second_copy`.
 
@@ -16,11 +16,13 @@ mod baseline;
 mod check;
 mod conclusion;
 mod drills;
+mod footers;
 mod hasher;
 mod impact;
 mod inventory;
 mod metadata;
 mod quick;
+mod read_ranges;
 mod rebuild;
 mod references;
 mod report;

@@ -3,22 +3,19 @@
 use super::check::PackContents;
 use super::report::{Finding, MAX_FINDINGS};
 use super::request::Scope;
-use crate::examine::Prior;
+use crate::examine::{Prior, Shared};
 use crate::format::layout::{PackId, SnapshotId};
 use crate::points::Archives;
 use crate::read::health::Health;
 use crate::repository::Repository;
-use crate::repository::objects::{Packs, unless_transient};
+use crate::repository::objects::unless_transient;
 use crate::repository::shelf::Source;
 use crate::verdict::{Damage, DamageKind, Depth, Verdict};
 use crate::view::Infos;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
-use std::sync::{Arc, Mutex, PoisonError};
-
-/// This many checks list their own packs, and the rest share a listing of all.
-const OWN_LISTINGS: usize = 2;
+use std::sync::{Mutex, PoisonError};
 
 /// Examinations of several snapshots of one repository. They write nothing.
 #[non_exhaustive]
@@ -28,8 +25,7 @@ pub struct QuickChecks {
     /// Damage that leaves every snapshot in doubt, such as that of a key object.
     common_damage: Option<Finding>,
     news: Mutex<Vec<Finding>>,
-    /// The number of checks so far, and the listing of all packs that the later ones share.
-    packs: futures::lock::Mutex<(usize, Option<Arc<Packs>>)>,
+    shared: Shared,
 }
 
 impl Repository {
@@ -65,7 +61,7 @@ impl Repository {
                 health,
                 common_damage,
                 news: Mutex::default(),
-                packs: Default::default(),
+                shared: Shared::default(),
             })
         })
     }
@@ -144,8 +140,7 @@ impl QuickChecks {
     }
 
     async fn examine_with(&self, id: &SnapshotId, depth: Depth, prior: Prior<'_>) -> Result<Verdict> {
-        let packs = self.shared_listing().await?;
-        let prior = Prior { packs: packs.as_deref(), health: Some(&self.health), ..prior };
+        let prior = Prior { shared: Some(&self.shared), health: Some(&self.health), ..prior };
         let (verdict, mut found) = self.repository.examine_with(id, depth, prior).await?;
         let pack_of = |damage: &Damage| self.repository.layout.parse_pack(damage.object.as_ref()?);
         found.retain(|damage| {
@@ -154,15 +149,6 @@ impl QuickChecks {
         });
         self.add_news(found.into_iter().map(|damage| finding(id, damage)));
         Ok(verdict)
-    }
-
-    async fn shared_listing(&self) -> Result<Option<Arc<Packs>>> {
-        let mut shared = self.packs.lock().await;
-        shared.0 += 1;
-        if shared.0 == OWN_LISTINGS + 1 && !self.repository.lists_by_folder {
-            shared.1 = Some(Arc::new(self.repository.all_packs().await?));
-        }
-        Ok(shared.1.clone())
     }
 
     fn add_news(&self, found: impl IntoIterator<Item = Finding>) {

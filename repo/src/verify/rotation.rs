@@ -1,24 +1,17 @@
 //! Chooses the snapshots whose metadata a job of a scheduled verification reads. It only lists the others.
 
-use super::baseline::Baseline;
+use super::baseline::{Baseline, fingerprint};
 use super::metadata::{Reading, SnapshotHead};
 use super::request::Selection;
-use crate::format::fingerprint::Fingerprint;
-use crate::format::layout::PackId;
+use crate::format::part_summary::{AllPacks, Visited};
 use crate::read::health::Health;
 use crate::repository::Repository;
-use crate::repository::objects::{Stat, concurrently_small, unless_transient};
+use crate::repository::objects::{concurrently_small, unless_transient};
 use crate::repository::shelf::Source;
 use crate::write::references::Listing;
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::BTreeSet;
-
-pub(super) fn fingerprint(pack: &PackId, stat: &Stat) -> Fingerprint {
-    let mut found = Fingerprint::default();
-    found.add(pack.as_bytes(), stat.bytes, stat.modified_ms);
-    found
-}
 
 impl Repository {
     /// Sets how much is read of each of the sorted `heads`. Returns the packs that it has listed.
@@ -57,7 +50,10 @@ impl Repository {
         for (at, uses) in found.into_iter().flatten() {
             (heads[at].reading, heads[at].uses) = (Reading::Nothing, uses);
         }
-        let jobs = heads.iter().flat_map(SnapshotHead::pack_uses).map(|(pack, _)| pack.prefix()).collect();
+        let (mut visited, mut jobs) = (Visited::default(), BTreeSet::new());
+        for part in heads.iter().flat_map(|head| &head.uses) {
+            jobs.extend(visited.new_uses(part).map(|one| one.pack.prefix()));
+        }
         let listing = self.extend_listing(Listing::default(), &jobs).await?;
         let unchanged = listing
             .packs
@@ -65,16 +61,22 @@ impl Repository {
             .filter(|(pack, stat)| baseline.has(fingerprint(pack, stat)) && !health.packs.contains_key(pack));
         let unchanged = BTreeSet::from_iter(unchanged.map(|(pack, _)| *pack));
         let selected = BTreeSet::from_iter(listing.packs.keys().filter(|pack| selection.has_pack(pack)));
+        let mut are_unchanged = AllPacks::new(|pack| unchanged.contains(pack));
         for database in heads.chunk_by_mut(|left, right| left.source == right.source) {
-            // A selected pack is compared with every manifest, but those that expect the same blobs in it count as one.
-            let mut compared = BTreeSet::new();
-            for head in database.iter_mut().filter(|head| head.reading == Reading::Nothing) {
-                let before = compared.len();
-                compared.extend(head.pack_uses().filter(|(pack, _)| selected.contains(pack)).copied());
-                if !head.pack_uses().all(|(pack, _)| unchanged.contains(pack)) {
+            // A selected pack is compared with every manifest part, but those that expect the same blobs in it count as one.
+            let (mut visited, mut compared) = (Visited::default(), BTreeSet::new());
+            for head in database.iter_mut().rev().filter(|head| head.reading == Reading::Nothing) {
+                let mut unneeded = BTreeSet::new();
+                for (at, part) in head.uses.iter().enumerate() {
+                    let before = compared.len();
+                    let wanted = visited.new_uses(part).filter(|one| selected.contains(&one.pack));
+                    compared.extend(wanted.map(|one| (one.pack, one.blobs)));
+                    unneeded.extend((compared.len() == before).then_some(at));
+                }
+                if !head.uses.iter().all(|part| are_unchanged.holds_for(part)) {
                     head.reading = Reading::All;
-                } else if compared.len() > before {
-                    head.reading = Reading::Manifests;
+                } else if unneeded.len() < head.uses.len() {
+                    (head.reading, head.unneeded_parts) = (Reading::Manifests, unneeded);
                 }
             }
         }

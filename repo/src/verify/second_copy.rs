@@ -5,8 +5,7 @@ use super::references::Window;
 use super::report::damage_of;
 use super::request::Selection;
 use crate::format::health::PackDamage;
-use crate::format::info::SnapshotInfo;
-use crate::format::layout::PackId;
+use crate::format::layout::{PackId, SnapshotId};
 use crate::format::pack::BlobEntry;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
@@ -35,21 +34,19 @@ impl Repository {
         Ok(stream::try_unfold(Some((head, tail)), next).boxed())
     }
 
-    /// The blobs that these snapshots expect in the `wanted` packs, for as many of the packs as fit in memory.
+    /// The blobs that these manifest parts expect in the `wanted` packs, for as many of the packs as fit in memory.
     pub(crate) async fn expected_blobs(
         &self,
-        snapshots: &[&SnapshotInfo],
+        parts: Vec<(SnapshotId, String)>,
         wanted: &BTreeSet<PackId>,
     ) -> Result<Vec<PackContents>> {
         let mut window = Window::new(0, u64::MAX);
-        for info in snapshots {
-            for name in info.manifests.iter().map(|part| part.name.clone()).collect::<Vec<_>>() {
-                let part = damage_of(self.read_part(&info.id()?, &name).await)?.ok().filter(|part| part.lost.is_none());
-                let part =
-                    part.ok_or_else(|| Error::unavailable(format!("snapshot '{}' became unreadable", info.label)))?;
-                for file in part.files.iter().filter(|file| wanted.contains(&file.pack)) {
-                    window.add(Selection::All.position(&file.pack), file);
-                }
+        for (id, name) in parts {
+            let part = damage_of(self.read_part(&id, &name).await)?.ok().filter(|part| part.lost.is_none());
+            let part =
+                part.ok_or_else(|| Error::unavailable(format!("snapshot '{}' became unreadable", id.label())))?;
+            for file in part.files.iter().filter(|file| wanted.contains(&file.pack)) {
+                window.add(Selection::All.position(&file.pack), file);
             }
         }
         Ok(window.into_packs().map(|pack| pack.contents).collect())

@@ -2,16 +2,14 @@
 //!
 //! Snapshots share blobs. If Monday's snapshot is verified and Tuesday's adds one pack, reading that pack verifies Tuesday's.
 
-use super::metadata::{FileUse, Reading, SnapshotHead, Source};
+use super::metadata::{Part, PartPlan, Reading, Repeats, SnapshotHead, Source};
+use super::read_ranges::ReadRanges;
 use super::request::Verified;
-use crate::format::fingerprint::PackUses;
 use crate::format::layout::PackId;
 use crate::format::pack::BlobEntry;
+use crate::format::part_summary::PartSummary;
 use crate::read::health::Health;
-use std::collections::BTreeMap;
-
-/// Maximum verified blobs that are remembered for one database (about 60 MB). Further ones count as unread.
-const MAX_KNOWN_BLOBS: usize = 2_000_000;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a snapshot lacks in order to count as verified.
 #[derive(Debug, Default)]
@@ -34,15 +32,18 @@ impl Unread {
     }
 }
 
-/// Must be given the files of the snapshots database by database, and oldest snapshot first.
+/// Must be given the parts of the snapshots in the order of its [plan](Tracker::plan).
 pub(super) struct Tracker<'a> {
     health: &'a Health,
     /// The pass that this job ends.
     completes: Option<Verified>,
     database: Option<Source>,
-    /// When each verified blob of that database was read, by pack and offset.
-    known: BTreeMap<PackId, BTreeMap<u64, u64>>,
-    count: usize,
+    /// What has been read of that database.
+    known: ReadRanges,
+    /// The positions of the snapshots that tell what was read: each database's last verified one, and later drilled ones.
+    witnesses: BTreeSet<usize>,
+    /// For a newest snapshot whose only witness is verified: its position, and when it was read.
+    successors: BTreeMap<usize, (usize, u64)>,
     /// By the position of each database's newest snapshot.
     newest: BTreeMap<usize, Unread>,
     /// For those that seem to have the same files as the last verified snapshot: its position, and when it was read.
@@ -52,9 +53,9 @@ pub(super) struct Tracker<'a> {
 impl<'a> Tracker<'a> {
     /// Makes sure that the manifests which tell what is verified are read.
     pub(super) fn new(health: &'a Health, completes: Option<Verified>, heads: &mut [SnapshotHead]) -> Tracker<'a> {
-        let (known, newest, unchanged) = Default::default();
+        let (known, witnesses, successors, newest, unchanged) = Default::default();
         let (mut tracker, mut first) =
-            (Tracker { health, completes, database: None, known, count: 0, newest, unchanged }, 0);
+            (Tracker { health, completes, database: None, known, witnesses, successors, newest, unchanged }, 0);
         for database in heads.chunk_by_mut(|left, right| left.source == right.source) {
             let Some((newest, earlier)) = database.split_last_mut() else { continue };
             let last = first + earlier.len();
@@ -68,7 +69,14 @@ impl<'a> Tracker<'a> {
                         tracker.unchanged.insert(last, (first + at, ms));
                     }
                     None if !health.drilled.contains_key(&head.id) => {}
-                    _ => head.reading = head.reading.max(Reading::Manifests),
+                    _ => {
+                        let is_only = tracker.witnesses.last().is_none_or(|other| *other < first);
+                        let is_followed = is_only && !health.drilled.contains_key(&newest.id);
+                        tracker.successors.extend(read_ms.filter(|_| is_followed).map(|ms| (last, (first + at, ms))));
+                        tracker.witnesses.insert(first + at);
+                        head.reading = head.reading.max(Reading::Manifests);
+                        head.unneeded_parts.clear();
+                    }
                 }
                 if read_ms.is_some() {
                     break;
@@ -77,6 +85,27 @@ impl<'a> Tracker<'a> {
             first = last + 1;
         }
         tracker
+    }
+
+    /// The order in which to read the parts: first those that a `tracker` needs, because the others mostly repeat them.
+    pub(super) fn plan(tracker: Option<&Tracker<'_>>, heads: &[SnapshotHead]) -> PartPlan {
+        let (mut needed, mut others, mut first) = (Vec::new(), Vec::new(), 0);
+        for database in heads.chunk_by(|left, right| left.source == right.source) {
+            let last = first + database.len() - 1;
+            for at in first..=last {
+                match tracker.filter(|tracker| tracker.needs(at)).map(|tracker| tracker.successors.get(&at)) {
+                    None => others.push((at, Repeats::Of { first, last })),
+                    Some(None) => needed.push((at, Repeats::None)),
+                    Some(Some((verified, _))) => needed.push((at, Repeats::Of { first: *verified, last: *verified })),
+                }
+            }
+            first = last + 1;
+        }
+        PartPlan { order: [needed, others].concat(), decoded: Default::default() }
+    }
+
+    fn needs(&self, at: usize) -> bool {
+        self.witnesses.contains(&at) || self.newest.contains_key(&at)
     }
 
     /// Whether [`Tracker::finish`] needs the `uses` of the snapshot at this position.
@@ -100,8 +129,8 @@ impl<'a> Tracker<'a> {
     pub(super) fn finish(mut self, heads: &[SnapshotHead]) -> Vec<(&SnapshotHead, Unread)> {
         for (at, unread) in &mut self.newest {
             let Some((verified, read_ms)) = self.unchanged.get(at) else { continue };
-            let known = PackUses::merged(&heads[*verified].uses);
-            for (pack, blobs) in PackUses::merged(&heads[*at].uses) {
+            let known = PartSummary::merged(&heads[*verified].uses);
+            for (pack, blobs) in PartSummary::merged(&heads[*at].uses) {
                 if known.get(&pack) == Some(&blobs) && unread.packs.remove(&pack).is_some() {
                     unread.bytes.remove(&pack);
                     unread.rest_since_ms = unread.rest_since_ms.into_iter().chain([*read_ms]).min();
@@ -111,15 +140,26 @@ impl<'a> Tracker<'a> {
         self.newest.into_iter().map(|(at, unread)| (&heads[at], unread)).collect()
     }
 
-    pub(super) fn add(&mut self, at: usize, head: &SnapshotHead, files: &[FileUse]) {
+    pub(super) fn add(&mut self, at: usize, head: &SnapshotHead, part: &Part) {
+        if !self.needs(at) {
+            return;
+        }
         if self.database != head.source {
-            (self.database, self.known, self.count) = (head.source.clone(), BTreeMap::new(), 0);
+            (self.database, self.known) = (head.source.clone(), ReadRanges::default());
         }
         let (is_sound, whole_ms, drilled) =
             (self.is_sound(head), self.whole_ms(head), self.health.drilled.get(&head.id));
-        for file in files {
+        if let Some(summary) = part.summary.as_ref().filter(|_| part.is_repeated)
+            && let Some((unread, (_, verified_ms))) = self.newest.get_mut(&at).zip(self.successors.get(&at))
+            && !summary.chunks.is_empty()
+        {
+            unread.total_bytes = unread.total_bytes.saturating_add(summary.totals.bytes);
+            let read_ms = whole_ms.filter(|_| is_sound).max(Some(*verified_ms));
+            unread.rest_since_ms = unread.rest_since_ms.into_iter().chain(read_ms).min();
+        }
+        for file in &part.files {
             let by_drill = drilled.zip(file.partition).and_then(|(drilled, partition)| drilled.read_ms(partition));
-            let earlier = self.known.get(&file.pack).and_then(|blobs| blobs.get(&file.blob.offset)).copied();
+            let earlier = self.known.read_ms(file.pack, &file.blob);
             let read_ms = whole_ms.max(by_drill).filter(|_| is_sound).max(earlier);
             if let Some(unread) = self.newest.get_mut(&at) {
                 let bytes = file.partition.map_or(0, |_| file.blob.length);
@@ -130,9 +170,8 @@ impl<'a> Tracker<'a> {
                     *sum = sum.saturating_add(bytes);
                     unread.packs.insert(file.pack, file.blob);
                 }
-            } else if let Some(ms) = read_ms.filter(|_| read_ms > earlier && self.count < MAX_KNOWN_BLOBS) {
-                self.count += usize::from(earlier.is_none());
-                self.known.entry(file.pack).or_default().insert(file.blob.offset, ms);
+            } else if let Some(ms) = read_ms {
+                self.known.add(file.pack, &file.blob, ms);
             }
         }
     }

@@ -2,14 +2,17 @@
 
 use crate::format::info::{SnapshotInfo, Totals};
 use crate::format::layout::{ObjectKind, PackId, SnapshotId};
-use crate::format::outline::Outline;
+use crate::format::outline::{Outline, PartTablets};
+use crate::format::part_summary::PartSummary;
 use crate::repository::Repository;
 use crate::repository::objects::{PARALLEL, concurrently, unless_transient};
+use crate::repository::parts::Copies;
 use crate::verdict::{Folder, Verdict};
 use crate::write::references::Unusable;
 use crate::write::references::{Listing, References};
 use bytes::Bytes;
 use coffer_stdx::Result;
+use coffer_stdx::time::now_ms;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -56,16 +59,27 @@ pub struct BaseContents {
     pub(super) is_layered: bool,
     /// By base and partition id: totals over the tablets without DELETEs.
     partitions: BTreeMap<SnapshotId, HashMap<u64, Totals>>,
-    /// For each part of `index`, encoded records by tablet id.
-    records: Vec<HashMap<u64, Bytes>>,
+    /// For each part of `index`.
+    pub(super) parts: Vec<PartContents>,
 }
 
 /// What was read from one part.
-#[derive(Default)]
-struct PartContents {
-    tablets: Vec<u64>,
-    partitions: Vec<(u64, Totals)>,
+#[derive(Debug)]
+pub(super) struct PartContents {
+    pub(super) summary: Arc<PartSummary>,
+    pub(super) tablets: Arc<PartTablets>,
+    /// Whether all its tablets are in unchanged partitions.
+    pub(super) is_unchanged: bool,
+    /// Encoded records by tablet id.
     records: HashMap<u64, Bytes>,
+}
+
+/// What the reads of all parts share.
+struct Reading {
+    /// The ids of the unchanged partitions.
+    unchanged: HashSet<u64>,
+    /// The size of the records that they have kept.
+    kept_bytes: AtomicUsize,
 }
 
 impl BaseContents {
@@ -76,7 +90,7 @@ impl BaseContents {
 
     /// The encoded record of a tablet in `index().parts[part]`, if it was kept.
     pub fn record(&self, part: usize, tablet: u64) -> Option<&Bytes> {
-        self.records.get(part)?.get(&tablet)
+        self.parts.get(part)?.records.get(&tablet)
     }
 
     /// The totals of an unchanged partition with this many tablets, if a new snapshot can take over its records. It
@@ -119,7 +133,7 @@ impl Repository {
         contents.listing = self.extend_listing(listing, &all.jobs()).await?;
         let (index, stored) = (&mut contents.index, &contents.listing.packs);
         index.unusable = all.unusable(&unusable, stored);
-        index.unusable.extend(self.weakly_locked(all.packs.keys().copied().collect()).await?);
+        index.unusable.extend(self.weakly_locked(all.packs.keys().copied().collect(), stored).await?);
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
         let usage = all.packs.iter().map(|(id, usage)| PackUse { id: *id, size: size(id), referenced: usage.bytes });
         index.sparse = sparse_packs(usage);
@@ -135,27 +149,15 @@ impl Repository {
         bases: &[SnapshotInfo],
         unchanged: &HashSet<u64>,
     ) -> Result<(BaseContents, References)> {
-        let (mut parts, unchanged, kept) = (Vec::new(), Arc::new(unchanged.clone()), Arc::new(AtomicUsize::new(0)));
+        let mut parts = Vec::new();
         for info in bases {
             let id = info.id()?;
             parts.extend(info.manifests.iter().map(|part| (id.clone(), part.name.clone())));
         }
+        let reading = &Arc::new(Reading { unchanged: unchanged.clone(), kept_bytes: AtomicUsize::new(0) });
         let read = |(snapshot, name): (SnapshotId, String)| {
-            let (unchanged, kept) = (Arc::clone(&unchanged), Arc::clone(&kept));
             async move {
-                let visit = move |part: &mut PartContents, tablet: &Outline| {
-                    part.tablets.push(tablet.tablet_id);
-                    if unchanged.contains(&tablet.partition_id) && !tablet.has_deletes {
-                        match part.partitions.last_mut() {
-                            Some((id, totals)) if *id == tablet.partition_id => *totals += tablet.totals(),
-                            _ => part.partitions.push((tablet.partition_id, tablet.totals())),
-                        }
-                    } else if kept.fetch_add(tablet.encoded.len(), Ordering::Relaxed) < KEPT_RECORD_BYTES {
-                        // A slice would keep the whole part in memory.
-                        part.records.insert(tablet.tablet_id, Bytes::copy_from_slice(&tablet.encoded));
-                    }
-                };
-                let read = self.references_of(&snapshot, &name, visit).await;
+                let read = self.read_base_part(&snapshot, &name, Arc::clone(reading)).await;
                 (snapshot, name, read)
             }
             .boxed()
@@ -164,12 +166,15 @@ impl Repository {
         let mut reads = stream::iter(parts).map(read).buffered(PARALLEL).boxed();
         while let Some((snapshot, name, read)) = reads.next().await {
             match unless_transient(read)? {
-                Ok((references, part)) => {
-                    all.include(&references);
+                Ok(part) => {
+                    all.add_part(&part.summary);
                     let partitions = contents.partitions.entry(snapshot.clone()).or_default();
-                    part.partitions.into_iter().for_each(|(id, more)| *partitions.entry(id).or_default() += more);
-                    contents.records.push(part.records);
-                    contents.index.parts.push(BasePart { snapshot, name, tablets: part.tablets });
+                    for (id, more) in part.tablets.partitions.iter().filter(|(id, _)| unchanged.contains(id)) {
+                        *partitions.entry(*id).or_default() += *more;
+                    }
+                    let tablets = part.tablets.versions.iter().map(|(id, _)| *id).collect();
+                    contents.index.parts.push(BasePart { snapshot, name, tablets });
+                    contents.parts.push(part);
                 }
                 Err(error) => tracing::warn!(%snapshot, %error, "cannot reuse a manifest part of the base"),
             }
@@ -177,23 +182,57 @@ impl Repository {
         Ok((contents, all))
     }
 
-    /// Forgets the partitions with a file in an unusable or sparse pack. Such packs are rare, so the parts are read again
-    /// instead of remembering every partition's packs.
+    /// Reads and hashes a part. It is decoded unless an earlier backup has done that, and none of its records is needed.
+    async fn read_base_part(&self, id: &SnapshotId, name: &str, reading: Arc<Reading>) -> Result<PartContents> {
+        let is_unchanged = |tablets: &PartTablets| {
+            !tablets.has_deletes && tablets.partitions.iter().all(|(id, _)| reading.unchanged.contains(id))
+        };
+        let (open, begun_ms) = (self.open_part(id, name).await?, now_ms());
+        let cache = self.summary_cache.as_ref().zip(open.content_key());
+        if let Some(tablets) = cache.and_then(|(cache, key)| cache.tablets(key)).filter(|known| is_unchanged(known)) {
+            let summary = self.summarize(open).await?;
+            return Ok(PartContents { summary, tablets, is_unchanged: true, records: HashMap::new() });
+        }
+        let shared = Arc::clone(&reading);
+        let visit = move |(tablets, records): &mut (PartTablets, HashMap<u64, Bytes>), tablet: &Outline| {
+            tablets.add(tablet);
+            if (tablet.has_deletes || !shared.unchanged.contains(&tablet.partition_id))
+                && shared.kept_bytes.fetch_add(tablet.encoded.len(), Ordering::Relaxed) < KEPT_RECORD_BYTES
+            {
+                // A slice would keep the whole part in memory.
+                records.insert(tablet.tablet_id, Bytes::copy_from_slice(&tablet.encoded));
+            }
+        };
+        let fetched = self.fetch_layers(open, Copies::FirstIntact).await?;
+        let (summary, (tablets, records)) = self.decode_part(fetched, begun_ms, visit).await?;
+        let (is_unchanged, tablets) = (is_unchanged(&tablets), Arc::new(tablets));
+        cache.filter(|_| is_unchanged).inspect(|(cache, key)| cache.record_tablets(*key, Arc::clone(&tablets)));
+        Ok(PartContents { summary, tablets, is_unchanged, records })
+    }
+
+    /// Forgets the partitions with a file in an unusable or sparse pack. Such packs are rare, so the parts that name them are
+    /// read again instead of remembering every partition's packs.
     async fn exclude_partitions(&self, contents: &mut BaseContents) -> Result<()> {
         let (avoided, parts) = (Arc::new(&contents.index.unusable | &contents.index.sparse), &contents.index.parts);
         if avoided.is_empty() {
             return Ok(());
         }
         let affected = |at: usize| {
-            let avoided = Arc::clone(&avoided);
+            let (avoided, summary) = (Arc::clone(&avoided), &contents.parts[at].summary);
             async move {
+                if !summary.packs().any(|pack| avoided.contains(pack)) {
+                    return Ok(Some(BTreeSet::new()));
+                }
                 let visit = move |found: &mut BTreeSet<u64>, tablet: &Outline| {
                     if tablet.files.iter().any(|file| avoided.contains(&file.pack)) {
                         found.insert(tablet.partition_id);
                     }
                 };
-                let read = self.references_of(&parts[at].snapshot, &parts[at].name, visit).await;
-                Ok(unless_transient(read)?.ok().map(|(_, found)| found))
+                let read = async {
+                    let (open, begun_ms) = (self.open_part(&parts[at].snapshot, &parts[at].name).await?, now_ms());
+                    self.decode_part(self.fetch_layers(open, Copies::FirstIntact).await?, begun_ms, visit).await
+                };
+                Ok(unless_transient(read.await)?.ok().map(|(_, found)| found))
             }
             .boxed()
         };

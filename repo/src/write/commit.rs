@@ -6,10 +6,11 @@ use crate::format::info::{DropMarker, MAX_INFO_BYTES, ManifestRef, Origin, Snaps
 use crate::format::layout::SnapshotObject;
 use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::format::meta::SnapshotMeta;
+use crate::format::part_summary::PartSummary;
 use crate::format::tally::Tally;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
-use crate::repository::objects::{concurrently, if_present};
+use crate::repository::objects::{Packs, concurrently, if_present};
 use crate::write::base::BaseContents;
 use crate::write::references::{Listing, References, Unusable};
 use crate::write::sharing::Sharing;
@@ -144,9 +145,9 @@ impl Repository {
             }
             Ok(())
         };
-        let (packs, own_folder): (_, Result<()>) = join!(packs, own_folder);
-        own_folder.and(packs)?;
-        self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
+        let (stored, own_folder): (_, Result<()>) = join!(packs, own_folder);
+        let stored = own_folder.and(stored)?;
+        self.lock_snapshot(&info, references.packs.into_keys().collect(), &stored).await
     }
 
     /// If this handle has a retention period, locks a snapshot that never got its lock, as after a crash in its commit.
@@ -157,7 +158,8 @@ impl Repository {
         let id = info.id()?;
         for object in self.objects_of(&id).await?.iter().filter(|object| object.kind == ObjectKind::Info) {
             if self.lacks_lock(&self.layout.path_of(&id, object), info).await? {
-                self.lock_snapshot(info, self.references_in(info).await?.packs.into_keys().collect()).await?;
+                self.lock_snapshot(info, self.references_in(info).await?.packs.into_keys().collect(), &Packs::new())
+                    .await?;
             }
         }
         Ok(())
@@ -244,11 +246,15 @@ impl Repository {
     }
 
     pub(crate) async fn references_in(&self, info: &SnapshotInfo) -> Result<References> {
-        let (id, mut all) = (&info.id()?, References::default());
-        let read = |part: ManifestRef| async move { self.references_of(id, &part.name, |(), _| ()).await }.boxed();
-        let parts = concurrently(info.manifests.clone(), read).await.context(|| format!("read snapshot {id}"))?;
-        parts.iter().for_each(|(part, ())| all.include(part));
-        Ok(all)
+        Ok(References::of(&self.summaries_of(info).await?))
+    }
+
+    /// Reads and hashes the snapshot's parts and their layers. Returns their summaries in the order of the info.
+    pub(crate) async fn summaries_of(&self, info: &SnapshotInfo) -> Result<Vec<Arc<PartSummary>>> {
+        let id = &info.id()?;
+        let read =
+            |part: ManifestRef| async move { self.summarize(self.open_part(id, &part.name).await?).await }.boxed();
+        concurrently(info.manifests.clone(), read).await.context(|| format!("read snapshot {id}"))
     }
 
     /// Deletes the uploaded parts of a snapshot that has layered ones instead.
@@ -278,13 +284,14 @@ impl Repository {
         check_complete(info, folder).map_err(|error| Error::new(error.kind(), format!("{error}. {ADVICE}")))
     }
 
+    /// Returns the listing of the packs.
     async fn check_references(
         &self,
         info: &SnapshotInfo,
         references: &References,
         unusable: &Unusable,
         listing: Listing,
-    ) -> Result<()> {
+    ) -> Result<Packs> {
         let stored = self.extend_listing(listing, &references.jobs()).await?.packs;
         let pack = references.unusable(unusable, &stored).first().map(|pack| self.layout.pack(pack));
         let lost = pack.or_else(|| {
@@ -293,7 +300,7 @@ impl Repository {
                 .map(|name| self.layout.snapshot_object(&info.label, name))
                 .find(|path| unusable.deletions.objects.contains(path))
         });
-        let Some(path) = lost else { return Ok(()) };
+        let Some(path) = lost else { return Ok(stored) };
         self.check_there().await?;
         Err(Error::conflict(format!(
             "cannot commit snapshot '{}': '{path}' is missing, truncated, damaged or being deleted. {ADVICE}",

@@ -15,7 +15,7 @@ use crate::write::writer::object;
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use std::collections::VecDeque;
 
 /// Each layer is at least this many times as large as the next, which bounds both their number and their rewrites.
@@ -90,8 +90,7 @@ impl LayerWriter<'_> {
         tablets: u64,
         base: Option<Expanded>,
     ) -> Result<()> {
-        let (label, timestamp) = (self.snapshot.label().to_owned(), self.snapshot.timestamp().to_owned());
-        let (head, job, inline_bytes) = (Head { label, timestamp, part: number }, self.job, self.inline_bytes);
+        let (head, job, inline_bytes) = (self.head(number), self.job, self.inline_bytes);
         let (usable, base) = base.map(|base| self.usable(base)).unzip();
         let (usable, bytes) = (usable.unwrap_or_default(), content.len());
         let encode = move || {
@@ -112,6 +111,22 @@ impl LayerWriter<'_> {
         self.await_encoding(MAX_ENCODING_PARTS - 1).await
     }
 
+    /// Adds the part `number` with the content and the layers of `base`, all of which it [may keep](LayerWriter::may_keep).
+    pub(super) async fn add_unchanged(&mut self, number: u32, base: LayeredPart, tablets: u64) -> Result<()> {
+        let part = LayeredPart { head: self.head(number), job: self.job, ..base };
+        self.encoding.push_back(ready(Ok(Pending { part, tablets, new_layer: None })).boxed());
+        self.await_encoding(MAX_ENCODING_PARTS - 1).await
+    }
+
+    /// Whether the new snapshot may use the packs of this layer.
+    pub(super) fn may_keep(&self, layer: &Layer) -> bool {
+        layer.packs().iter().all(|pack| !self.bases.unusable.contains(pack) && !self.bases.sparse.contains(pack))
+    }
+
+    fn head(&self, part: u32) -> Head {
+        Head { label: self.snapshot.label().to_owned(), timestamp: self.snapshot.timestamp().to_owned(), part }
+    }
+
     /// Writes all parts that were added.
     pub(super) async fn finish(&mut self) -> Result<()> {
         self.await_encoding(0).await?;
@@ -119,9 +134,8 @@ impl LayerWriter<'_> {
     }
 
     fn usable(&self, base: Expanded) -> (Usable, LayeredPart) {
-        let is_kept = |pack: &PackId| !self.bases.unusable.contains(pack) && !self.bases.sparse.contains(pack);
         let mut layers = base.intact;
-        layers.truncate(base.part.layers.iter().take_while(|layer| layer.packs().iter().all(is_kept)).count());
+        layers.truncate(base.part.layers.iter().take_while(|layer| self.may_keep(layer)).count());
         let content = base.of_layers.filter(|_| layers.len() == base.part.layers.len());
         (Usable { layers, content }, base.part)
     }

@@ -2,24 +2,15 @@
 
 use crate::format::info::Totals;
 use crate::format::layered::Layer;
-use crate::format::layout::{PackId, PackPrefix, SnapshotId};
+use crate::format::layout::{PackId, PackPrefix};
 use crate::format::outline::Outline;
-use crate::format::pack::FOOTER_BYTES;
+use crate::format::part_summary::{PartSummary, Usage};
 use crate::protect::intent::Intent;
 use crate::repository::Repository;
 use crate::repository::objects::Packs;
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// How much of one pack is referenced.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Usage {
-    pub(crate) bytes: u64,
-    /// Whether the blobs are manifest layers instead of files.
-    pub(crate) is_metadata: bool,
-    /// Where the last referenced blob ends.
-    pub(crate) end: u64,
-}
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct References {
@@ -30,7 +21,7 @@ pub(crate) struct References {
 /// The stored packs of some jobs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Listing {
-    jobs: BTreeSet<PackPrefix>,
+    pub(crate) jobs: BTreeSet<PackPrefix>,
     pub(crate) packs: Packs,
 }
 
@@ -41,32 +32,36 @@ pub(crate) struct Unusable {
     damaged: BTreeSet<PackId>,
 }
 
-impl Usage {
-    /// Whether a pack of this size can hold the referenced blobs.
-    pub(crate) fn fits(&self, bytes: u64) -> bool {
-        bytes > self.end.saturating_add(FOOTER_BYTES)
-    }
-}
-
 impl References {
+    pub(crate) fn of(parts: &[Arc<PartSummary>]) -> References {
+        let mut all = References::default();
+        parts.iter().for_each(|part| all.add_part(part));
+        all
+    }
+
     pub(super) fn add(&mut self, pack: PackId, more: Usage) {
-        let usage = self.packs.entry(pack).or_default();
-        *usage = Usage { bytes: usage.bytes.saturating_add(more.bytes), end: usage.end.max(more.end), ..more };
+        self.packs.entry(pack).or_default().add(more);
     }
 
     pub(crate) fn add_tablet(&mut self, tablet: &Outline) {
-        for files in tablet.files.chunk_by(|one, next| one.pack == next.pack) {
-            let bytes = files.iter().map(|file| file.length).fold(0, u64::saturating_add);
-            let end = files.iter().map(|file| file.offset.saturating_add(file.length)).fold(0, u64::max);
-            self.add(files[0].pack, Usage { bytes, is_metadata: false, end });
-        }
+        tablet.files.iter().for_each(|file| self.add(file.pack, Usage::of(&file.blob, false)));
         self.totals += tablet.totals();
+    }
+
+    pub(crate) fn add_part(&mut self, part: &PartSummary) {
+        part.uses().for_each(|one| self.add(one.pack, one.usage()));
+        self.totals += part.totals;
+    }
+
+    /// Like [`References::add_part`], without the part's layers.
+    pub(super) fn add_files(&mut self, part: &PartSummary) {
+        part.uses().filter(|one| !one.usage().is_metadata).for_each(|one| self.add(one.pack, one.usage()));
+        self.totals += part.totals;
     }
 
     pub(crate) fn add_layers(&mut self, layers: &[Layer]) {
         for layer in layers {
-            let (bytes, end) = (layer.blob.length, layer.blob.offset + layer.blob.length);
-            layer.packs().into_iter().for_each(|pack| self.add(pack, Usage { bytes, is_metadata: true, end }));
+            layer.packs().into_iter().for_each(|pack| self.add(pack, Usage::of(&layer.blob, true)));
         }
     }
 
@@ -76,14 +71,16 @@ impl References {
         reused.map(|(_, usage)| usage.bytes).sum()
     }
 
-    /// Adds the packs and totals of another manifest part.
+    /// Adds the packs and totals of another snapshot.
     pub(crate) fn include(&mut self, part: &References) {
         part.packs.iter().for_each(|(pack, usage)| self.add(*pack, *usage));
         self.totals += part.totals;
     }
 
     pub(crate) fn jobs(&self) -> BTreeSet<PackPrefix> {
-        self.packs.keys().map(PackId::prefix).collect()
+        let mut jobs = Vec::from_iter(self.packs.keys().map(PackId::prefix));
+        jobs.dedup();
+        jobs.into_iter().collect()
     }
 
     /// Packs that are missing, truncated, damaged or about to be deleted.
@@ -106,25 +103,9 @@ impl Repository {
         Ok(Unusable { deletions, damaged })
     }
 
-    /// Reads a part, and shows each record to `visit`, which collects what it needs in an `S`.
-    pub(crate) async fn references_of<S: Default + Send + 'static>(
-        &self,
-        snapshot: &SnapshotId,
-        part: &str,
-        visit: impl Fn(&mut S, &Outline) + Send + 'static,
-    ) -> Result<(References, S)> {
-        let (reader, mut found) = (self.manifest(snapshot, part).await?, References::default());
-        found.add_layers(reader.layers());
-        let add = move |(found, collected): &mut (References, S), tablet: Outline| {
-            found.add_tablet(&tablet);
-            visit(collected, &tablet);
-        };
-        Ok(reader.fold_outlines((found, S::default()), add).await?.0)
-    }
-
     /// Adds the packs of those `jobs` that `listing` does not cover yet.
     pub(crate) async fn extend_listing(&self, mut listing: Listing, jobs: &BTreeSet<PackPrefix>) -> Result<Listing> {
-        listing.packs.extend(self.packs_of(&(jobs - &listing.jobs)).await?);
+        listing.packs.append(&mut self.packs_of(&(jobs - &listing.jobs)).await?);
         listing.jobs.extend(jobs);
         Ok(listing)
     }

@@ -4,20 +4,21 @@
 //! small. New tablets and the remains of shrunken parts fill up a last part.
 
 use crate::format::info::{Content, ManifestRef, SnapshotInfo};
-use crate::format::layered::{CATALOG_PART, Expanded, MAX_OBJECT_BYTES};
+use crate::format::layered::{CATALOG_PART, Expanded, LayeredPart, MAX_OBJECT_BYTES};
 use crate::format::layout::SnapshotId;
 use crate::format::meta::SnapshotMeta;
 use crate::format::outline::Outline;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
-use crate::repository::parts::{Copies, is_catalog};
-use crate::write::base::{BaseContents, BasePart};
+use crate::repository::parts::{Copies, FetchedPart, is_catalog};
+use crate::write::base::{BaseContents, PartContents};
 use crate::write::checklist::Checklist;
 use crate::write::layers::LayerWriter;
 use crate::write::references::References;
 use bytes::Bytes;
 use coffer_stdx::simulation::is_planted;
 use coffer_stdx::{Error, Result};
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{HashMap, VecDeque};
@@ -78,6 +79,25 @@ struct ReadPart {
     layered: Option<Expanded>,
 }
 
+/// A part of a base.
+enum BasePart {
+    Decoded(Box<ReadPart>),
+    /// Its partitions are unchanged, so the new snapshot can probably take it over as it is.
+    Fetched(Box<FetchedPart>),
+}
+
+async fn decode(part: FetchedPart) -> Result<ReadPart> {
+    let (tablets, layered) = part.into_reader().await.fold_outlines(Vec::new(), Vec::push).await?;
+    Ok(ReadPart { tablets, layered })
+}
+
+/// Whether so many tablets, with content of this size, are 1/`divisor` of a part.
+fn fills(tablets: u64, bytes: usize, divisor: u64) -> bool {
+    // The simulation's small databases need a lower threshold to have several parts.
+    let part_tablets = if is_planted("pack-small-layers") { 6 } else { PART_TABLETS };
+    tablets * divisor >= part_tablets || bytes * divisor as usize >= PART_BYTES
+}
+
 /// The content of a part that is being assembled.
 #[derive(Default)]
 struct Group {
@@ -93,9 +113,8 @@ impl Group {
         self.tablets += 1;
     }
 
-    /// Whether the group has 1/`divisor` of the size of a part.
     fn fills(&self, divisor: u64) -> bool {
-        self.tablets * divisor >= PART_TABLETS || self.content.len() * divisor as usize >= PART_BYTES
+        fills(self.tablets, self.content.len(), divisor)
     }
 }
 
@@ -112,11 +131,15 @@ struct Merger<'a> {
 }
 
 impl Merger<'_> {
-    fn count(&mut self, tablet: &Outline) -> Result<()> {
-        let Outline { tablet_id, version, .. } = tablet;
-        if !self.tablets.mark(*tablet_id, *version) {
+    fn mark(&mut self, tablet_id: u64, version: u64) -> Result<()> {
+        if !self.tablets.mark(tablet_id, version) {
             return Err(Error::bug(format!("version {version} of tablet {tablet_id} is unexpected or listed twice")));
         }
+        Ok(())
+    }
+
+    fn count(&mut self, tablet: &Outline) -> Result<()> {
+        self.mark(tablet.tablet_id, tablet.version)?;
         self.references.add_tablet(tablet);
         Ok(())
     }
@@ -126,6 +149,26 @@ impl Merger<'_> {
         self.count(tablet)?;
         self.last.push(tablet);
         self.write_last_if_full().await
+    }
+
+    /// Takes over an ancestor's part without decoding it, and returns true, if [`Merger::update`] would write the same.
+    async fn take_over(&mut self, part: &LayeredPart, known: &PartContents) -> Result<bool> {
+        let (versions, count) = (&known.tablets.versions, known.tablets.versions.len());
+        let is_wanted =
+            |(id, version): &(u64, u64)| !self.changed.contains_key(id) && self.tablets.is_missing(*id, *version);
+        if !fills(count as u64, known.tablets.record_bytes + count * LENGTH_BYTES, 2)
+            || !part.layers.iter().all(|layer| self.writer.may_keep(layer))
+            || !versions.iter().all(is_wanted)
+        {
+            return Ok(false);
+        }
+        for (id, version) in versions {
+            self.mark(*id, *version)?;
+        }
+        // The writer adds the layers.
+        self.references.add_files(&known.summary);
+        self.parts += 1;
+        self.writer.add_unchanged(self.parts, part.clone(), count as u64).await.map(|()| true)
     }
 
     /// Writes the successor of a base's part.
@@ -202,8 +245,7 @@ impl Repository {
             let waits = sharing.bases.is_layered && bytes <= MAX_CHANGED_BYTES;
             if waits { &mut buffered } else { &mut streamed }.push((id.clone(), part.name.clone()));
         }
-        let named = |part: &BasePart| (part.snapshot.clone(), part.name.clone());
-        let mut base_parts = self.read_parts(bases.parts.iter().map(named).collect()).peekable();
+        let mut base_parts = self.read_parts_of_bases(sharing.bases).peekable();
         let (changed, ()) = futures::join!(self.read_changed(buffered), async {
             Pin::new(&mut base_parts).peek().await;
         });
@@ -232,11 +274,20 @@ impl Repository {
             }
         }
         let mut catalog = None;
-        for base in &bases.parts {
+        for (base, known) in bases.parts.iter().zip(&sharing.bases.parts) {
             let Some(read) = base_parts.next().await else { break };
+            let is_ancestor = sharing.ancestors.contains(&base.snapshot);
+            let read = match read {
+                Ok(BasePart::Fetched(part)) => match part.if_intact().filter(|_| is_ancestor).cloned() {
+                    Some(intact) if merger.take_over(&intact, known).await? => continue,
+                    _ => decode(*part).boxed().await,
+                },
+                Ok(BasePart::Decoded(part)) => Ok(*part),
+                Err(error) => Err(error),
+            };
             match unless_transient(read)? {
                 Ok(part) if is_catalog(&base.name) => catalog = catalog.or(part.layered),
-                Ok(part) => merger.update(part, sharing.ancestors.contains(&base.snapshot)).await?,
+                Ok(part) => merger.update(part, is_ancestor).await?,
                 Err(error) => tracing::warn!(base = %base.snapshot, %error, "cannot share a manifest part of the base"),
             }
         }
@@ -257,18 +308,36 @@ impl Repository {
         Ok(changed)
     }
 
-    /// Reads whole parts in order. No request is left open between items, when the caller may be writing: it would hold
-    /// on to a broker's memory or a rate limit.
     fn read_parts(&self, parts: Vec<(SnapshotId, String)>) -> BoxStream<'_, Result<ReadPart>> {
-        let read = move |(snapshot, name): (SnapshotId, String)| {
-            async move {
-                let reader = self.open_part(&snapshot, &name, Copies::Both).await?;
-                let (tablets, layered) = reader.fold_outlines(Vec::new(), Vec::push).await?;
-                Ok(ReadPart { tablets, layered })
-            }
-            .boxed()
-        };
-        let batches = stream::iter(parts).map(read).chunks(CONCURRENT_PARTS);
-        batches.then(futures::future::join_all).flat_map(stream::iter).boxed()
+        in_batches(parts, move |(id, name)| {
+            async move { decode(self.fetch_both_copies(&id, &name).await?).await }.boxed()
+        })
     }
+
+    fn read_parts_of_bases<'a>(&'a self, bases: &'a BaseContents) -> BoxStream<'a, Result<BasePart>> {
+        in_batches((0..bases.parts.len()).collect(), move |at| {
+            Box::pin(async move {
+                let named = &bases.index.parts[at];
+                let part = self.fetch_both_copies(&named.snapshot, &named.name).await?;
+                match bases.parts[at].is_unchanged && part.open.layered.is_some() {
+                    true => Ok(BasePart::Fetched(Box::new(part))),
+                    false => decode(part).await.map(Box::new).map(BasePart::Decoded),
+                }
+            })
+        })
+    }
+
+    async fn fetch_both_copies(&self, id: &SnapshotId, name: &str) -> Result<FetchedPart> {
+        self.fetch_layers(self.open_part(id, name).await?, Copies::Both).await
+    }
+}
+
+/// Reads whole parts in order. No request is left open between items, when the caller may be writing: it would hold on to a
+/// broker's memory or a rate limit.
+fn in_batches<'a, I: Send + 'a, T: Send + 'a>(
+    parts: Vec<I>,
+    read: impl Fn(I) -> BoxFuture<'a, Result<T>> + Send + 'a,
+) -> BoxStream<'a, Result<T>> {
+    let batches = stream::iter(parts).map(read).chunks(CONCURRENT_PARTS);
+    batches.then(futures::future::join_all).flat_map(stream::iter).boxed()
 }

@@ -6,10 +6,11 @@
 use crate::format::layout::{PackId, PackPrefix, SnapshotId};
 use crate::format::manifest::TabletRecord;
 use crate::format::pack::pack_bytes;
+use crate::format::part_summary::Usage;
 use crate::protect::lease::Lease;
 use crate::repository::Repository;
 use crate::repository::objects::unless_transient;
-use crate::write::references::{References, Usage};
+use crate::write::references::References;
 use crate::write::spool::{RecordSpool, Spooled};
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, HashMap};
@@ -114,7 +115,7 @@ impl Repository {
         let whole = Vec::from_iter(
             referenced.packs.keys().copied().filter(|pack| !unusable.contains(pack) && is_unchanged(pack)),
         );
-        let weak = self.weakly_locked(whole.clone()).await?;
+        let weak = self.weakly_locked(whole.clone(), &stored).await?;
         let sized = whole.into_iter().filter_map(|pack| Some((pack, stored.get(&pack)?.bytes)));
         uploads.usable = sized.filter(|(pack, _)| !weak.contains(pack)).collect();
         Ok(())

@@ -54,6 +54,8 @@ checks! {
     Dropped 20 0 "a snapshot was dropped",
     Expired 5 10 "a snapshot has expired by its policy",
     SuccessorChecked 15 0 "a snapshot stays because its successor is damaged",
+    OverwriteNoticed 15 10 "a pack that was overwritten after its check stops an expiry or is copied again",
+    LayersRechecked 80 0 "a snapshot stays because its successor's layers have decayed after their check",
     ResultsReplaced 15 0 "nothing expires until damaged verification results are replaced",
     LostInfoKept 15 0 "a snapshot that has lost its info is kept and reported",
     LostInfoEnded 15 0 "a snapshot that has lost its info is healed or dropped",

@@ -145,6 +145,24 @@ impl World {
     /// Loses an object, or flips one of its bits.
     pub(crate) fn damage(&self, repository: &'static str, path: &str, is_lost: bool) {
         spoil(repository, &(folder_of(repository) + path), is_lost);
+        self.observe_damage(repository, path, is_lost);
+    }
+
+    /// Flips a bit in this byte of an object.
+    pub(crate) fn flip(&self, repository: &'static str, path: &str, at: u64) {
+        trace::note(format_args!("flip a bit in byte {at} of {path} in {repository}"));
+        bucket::named(repository).flip(&(folder_of(repository) + path), at);
+        self.observe_damage(repository, path, false);
+    }
+
+    /// Replaces an object by one of the same size that differs in its last byte.
+    pub(crate) fn overwrite(&self, repository: &'static str, path: &str) -> Result<()> {
+        let bytes = bucket::named(repository).touch(&(folder_of(repository) + path))?;
+        self.flip(repository, path, bytes - 1);
+        Ok(())
+    }
+
+    fn observe_damage(&self, repository: &'static str, path: &str, is_lost: bool) {
         self.model().observe_damage(Damage {
             repository,
             path: path.to_owned(),

@@ -12,6 +12,8 @@ const BACKEND: &str = "coffer_be_storage_requests_total";
 const SLACK: u64 = 12;
 /// More runs than a repository needs for its first index.
 const MAX_RUNS: u64 = 24;
+/// Several times as many as a database has without them.
+const MORE_PACKS: u64 = 24;
 
 type Counts = BTreeMap<String, u64>;
 
@@ -102,7 +104,8 @@ enum Age {
 }
 
 /// The requests of one run and of a recovery, by activity. Counts stand in for the recommended retention periods.
-async fn measure(databases: u64, age: Age) -> Result<Counts> {
+/// Manual backups give the first database `packs` further packs.
+async fn measure(databases: u64, age: Age, packs: u64) -> Result<Counts> {
     let site = Site::small().await?;
     let (cluster, mut sql) = (&site.cluster, site.cluster.sql());
     for number in 0..databases {
@@ -110,6 +113,11 @@ async fn measure(databases: u64, age: Age) -> Result<Counts> {
     }
     for name in ["safe", "offsite"] {
         sql.run(&format!("CREATE REPOSITORY {name} WITH LOCAL ON LOCATION '{}'", cluster.location(name))).await?;
+    }
+    for number in 0..packs {
+        sql.run("INSERT INTO d0.t VALUES (2)").await?;
+        sql.run(&format!("BACKUP SNAPSHOT d0.m{number} TO safe PROPERTIES ('type' = 'incremental', 'wait' = 'true')"))
+            .await?;
     }
     sql.run(
         "CREATE BACKUP SCHEDULE s FOR ALL DATABASES TO safe EVERY 1 DAY
@@ -124,7 +132,7 @@ async fn measure(databases: u64, age: Age) -> Result<Counts> {
         runs += 1;
     }
     ensure!(age == Age::TwoRuns || runs >= 8, "{runs} runs are too few to show growth");
-    let recovery = count_recovery(&site, databases, runs).await?;
+    let recovery = if packs == 0 { count_recovery(&site, databases, runs).await? } else { Counts::new() };
 
     let rules = format!("'keep_last' = '{runs}', 'copy_keep_last' = '{runs}', 'verify_every' = '7 DAY'");
     sql.run(&format!("ALTER BACKUP SCHEDULE s SET ({rules})")).await?;
@@ -137,19 +145,20 @@ async fn measure(databases: u64, age: Age) -> Result<Counts> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_activity_grows_with_age_or_faster_than_the_databases() -> Outcome {
-    let (base, old, wide) = tokio::try_join!(
-        Box::pin(measure(2, Age::TwoRuns)),
-        Box::pin(measure(2, Age::Indexed)),
-        Box::pin(measure(8, Age::TwoRuns))
+async fn no_activity_grows_with_age_or_packs_or_faster_than_the_databases() -> Outcome {
+    let (base, old, large, wide) = tokio::try_join!(
+        Box::pin(measure(2, Age::TwoRuns, 0)),
+        Box::pin(measure(2, Age::Indexed, 0)),
+        Box::pin(measure(2, Age::TwoRuns, MORE_PACKS)),
+        Box::pin(measure(8, Age::TwoRuns, 0))
     )?;
     for activity in ["backup", "archive", "archive_copy", "copy", "retention", "verify"] {
         assert!(count(&base, &format!("run: {activity}")) > 0, "nothing counts as {activity}: {base:#?}");
     }
-    for (what, found, percent) in [("age", &old, 125), ("4 times the databases", &wide, 440)] {
+    for (what, found, percent) in [("age", &old, 125), ("packs", &large, 110), ("4 times the databases", &wide, 440)] {
         let grown =
             Vec::from_iter(found.iter().filter(|(key, made)| **made > count(&base, key) * percent / 100 + SLACK));
-        assert!(grown.is_empty(), "{grown:?} grew with {what}\nbase: {base:?}\nold: {old:?}\nwide: {wide:?}");
+        assert!(grown.is_empty(), "{grown:?} grew with {what}\nbase: {base:?}\nfound: {found:?}");
     }
     Ok(())
 }

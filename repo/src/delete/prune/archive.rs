@@ -5,7 +5,7 @@ use super::report::{Problems, Reason, Tally};
 use crate::archive::segment::{Segment, Segments};
 use crate::delays::{CUT_MARKER_GRACE_MS, FOREIGN_GRACE_MS, FOREIGN_MARGIN_MS};
 use crate::delete::collector::Scan;
-use crate::examine::Prior;
+use crate::examine::{Prior, Shared};
 use crate::format::layout::Layout;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::stray::is_litter;
@@ -146,9 +146,15 @@ impl Repository {
         packs: &Packs,
         problems: &mut Problems,
     ) -> Result<Vec<(SnapshotId, bool)>> {
+        let shared = &Shared::default();
         let check = |id: SnapshotId| {
             async move {
-                let prior = Prior { folder: Some(scan.folder(&id)), packs: Some(packs), ..Prior::default() };
+                let prior = Prior {
+                    folder: Some(scan.folder(&id)),
+                    packs: Some(packs),
+                    shared: Some(shared),
+                    ..Prior::default()
+                };
                 let examined = unless_transient(self.examine_with(&id, Depth::Objects, prior).await)?;
                 Ok((id, examined.map(|(verdict, _)| verdict)))
             }

@@ -24,6 +24,8 @@ pub(super) struct Orphan {
 #[derive(Default)]
 pub(super) struct Jobs {
     committed: BTreeSet<PackPrefix>,
+    /// Those of them whose packs a snapshot uses.
+    in_use: BTreeSet<PackPrefix>,
     expired: BTreeSet<PackPrefix>,
     /// Running jobs, each with its lease holder.
     running: BTreeMap<PackPrefix, String>,
@@ -39,13 +41,13 @@ impl Jobs {
     pub(super) fn new(collector: &Collector<'_>, scan: &Scan, packs: &Packs, orphans: &[Orphan], now_ms: u64) -> Jobs {
         let mut jobs = Jobs { cutoff_ms: now_ms.saturating_sub(ABANDONED_MS), ..Jobs::default() };
         jobs.committed.extend(collector.roots.values().flatten().flat_map(|root| root.jobs.iter()));
+        jobs.in_use = jobs.committed.clone();
         for found in &scan.leases {
             let Ok(lease) = &found.content else { continue };
-            let written = lease.writes.iter().map(|new| new.pack_prefix).chain(found.copying.prefixes.iter().copied());
             if found.remaining_ms == 0 {
-                jobs.expired.extend(written);
+                jobs.expired.extend(found.jobs());
             } else {
-                jobs.running.extend(written.map(|job| (job, lease.holder.clone())));
+                jobs.running.extend(found.jobs().map(|job| (job, lease.holder.clone())));
             }
         }
         for orphan in orphans {
@@ -93,7 +95,11 @@ pub(super) fn candidates(
     garbage.folders = garbage.packs.keys().map(PackId::prefix).chain(&jobs.expired - &jobs.of_lost_infos).collect();
     let dropped: BTreeSet<(&SnapshotId, &String)> =
         orphans.iter().flat_map(|orphan| orphan.names.iter().map(|name| (&orphan.snapshot, name))).collect();
-    for Orphan { snapshot, object, stat, jobs: writers, .. } in orphans {
+    for Orphan { snapshot, object, stat, jobs: writers, shared, .. } in orphans {
+        if object.kind == ObjectKind::Drop {
+            let ended = writers.union(shared).filter(|job| !jobs.in_use.contains(job));
+            garbage.ended_jobs.entry(snapshot.clone()).or_default().extend(ended);
+        }
         let is_dropped = object.kind == ObjectKind::Drop || dropped.contains(&(snapshot, &object.name()));
         let reason = if holds.contains(snapshot) {
             Some(Reason::Held)

@@ -38,8 +38,7 @@ impl Repository {
             async move {
                 Ok(match unless_transient(self.packs_named_by(&id, &part, stat(&id, &part), source).await)? {
                     Ok(named) => {
-                        let absent =
-                            Vec::from_iter(named.iter().map(|(pack, _)| *pack).filter(|pack| !stored.contains(pack)));
+                        let absent = Vec::from_iter(named.packs().copied().filter(|pack| !stored.contains(pack)));
                         (!absent.is_empty()).then_some((id, absent))
                     }
                     Err(error) => is_damage(&error).then_some((id, Vec::new())),

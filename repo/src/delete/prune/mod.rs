@@ -33,6 +33,7 @@ use futures::FutureExt;
 use report::{Problems, Reason, Tally};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// What a PRUNE is going to delete, and why it keeps the other unreferenced objects.
 struct PrunePlan<'a> {
@@ -69,10 +70,13 @@ impl PrunePlan<'_> {
     async fn execute(mut self) -> Result<(PruneReport, Lacking)> {
         self.prune_segments(false).await?;
         self.collector.sweep(&mut self.garbage).await?;
-        if self.collector.unreadable.is_empty()
-            && self.collector.locked.len() == 0
-            && !self.collector.kept_for_lack_of_space
-        {
+        if self.collector.unreadable.is_empty() && !self.collector.kept_for_lack_of_space {
+            // The next prune needs the leases of the jobs whose objects are still locked.
+            let locked = &self.collector.locked;
+            self.scan.leases.retain(|found| {
+                !found.jobs().any(|job| locked.jobs.contains(&job))
+                    && !found.written().any(|id| locked.has_objects_of(id))
+            });
             // Only its lease shows that a job is over whose meta was kept, for example beside the info of a job that won the label.
             let is_left = |one: &&Orphan| !self.garbage.has_object(&one.snapshot, &one.object);
             let metas =
@@ -164,7 +168,7 @@ impl Repository {
         let packs = self.all_packs().await?;
         // A dry run reads everything, so that it explains what is unreadable now.
         collector.source = if clock.is_some() { Source::Storage } else { Source::Known };
-        collector.stored = Some(packs.keys().copied().collect());
+        collector.stored = Some(Arc::new(packs.keys().copied().collect()));
         let mut archive = self.with_promises(self.list_segments(collector.source).await?);
         let mut scan = collector.scan().await?;
         scan.strays.extend(self.stray_holds(&scan.top).await?);

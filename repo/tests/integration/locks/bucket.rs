@@ -6,6 +6,7 @@ use coffer_stdx::{Error, Result};
 use coffer_store::lock::{LockMode, LockState, LockSupport, Retention};
 use coffer_store::memory::MemoryStore;
 use coffer_store::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
+use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -17,12 +18,24 @@ pub(super) struct Bucket {
     objects: MemoryStore,
     pub(super) settings: Mutex<Settings>,
     locks: Mutex<BTreeMap<String, Retention>>,
+    decayed: Mutex<Vec<String>>,
     /// The path of every version that was written.
     written: Mutex<Vec<String>>,
+    /// The path of every read, of every request about a lock, and of every listing.
+    requests: Mutex<Vec<(Request, String)>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Request {
+    Read,
+    Lock,
+    List,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Settings {
+    /// Listings are sorted and have no real folders, and each version seems a minute older than it is.
+    pub(super) is_like_s3: bool,
     pub(super) has_default_retention: bool,
     pub(super) hides_locks: bool,
     /// Objects with this in their path cannot be locked.
@@ -37,6 +50,25 @@ impl Bucket {
         locks
     }
 
+    /// Ends the locks of the objects with `part` in their path, as an administrator can in governance mode.
+    pub(super) fn lift(&self, part: &str) {
+        self.locks.lock().unwrap().retain(|path, _| !path.contains(part));
+    }
+
+    /// Makes an object read as zeros, without showing that in listings.
+    pub(super) fn decay(&self, path: &str) {
+        self.decayed.lock().unwrap().push(path.to_owned());
+    }
+
+    /// The requests since the last call.
+    pub(super) fn take_requests(&self) -> Vec<(Request, String)> {
+        std::mem::take(&mut self.requests.lock().unwrap())
+    }
+
+    fn note(&self, request: Request, path: &str) {
+        self.requests.lock().unwrap().push((request, path.to_owned()));
+    }
+
     pub(super) fn writes(&self, part: &str) -> usize {
         self.written.lock().unwrap().iter().filter(|path| path.contains(part)).count()
     }
@@ -46,6 +78,10 @@ impl Bucket {
 impl Store for Bucket {
     fn may_be_mount_point(&self) -> bool {
         false
+    }
+
+    fn has_folders(&self) -> bool {
+        !self.settings.lock().unwrap().is_like_s3
     }
 
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
@@ -60,7 +96,10 @@ impl Store for Bucket {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        self.objects.get(path, range).await
+        self.note(Request::Read, path);
+        let is_decayed = self.decayed.lock().unwrap().iter().any(|other| other == path);
+        let body = self.objects.get(path, range).await?;
+        Ok(body.map_ok(move |chunk| if is_decayed { vec![0; chunk.len()].into() } else { chunk }).boxed())
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
@@ -68,7 +107,10 @@ impl Store for Bucket {
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
-        self.objects.list(prefix).await
+        self.note(Request::List, prefix);
+        let age_ms = if self.has_folders() { 0 } else { 60_000 };
+        let aged = move |object: ObjectInfo| ObjectInfo { modified_ms: object.modified_ms - age_ms, ..object };
+        Ok(self.objects.list(prefix).await?.map_ok(aged).boxed())
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
@@ -86,6 +128,7 @@ impl Store for Bucket {
     }
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
+        self.note(Request::Lock, path);
         self.objects.stat(path).await?;
         let is_visible = !self.settings.lock().unwrap().hides_locks;
         Ok(LockState {
@@ -100,6 +143,7 @@ impl Store for Bucket {
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        self.note(Request::Lock, path);
         self.objects.stat(path).await?;
         if self.settings.lock().unwrap().refused.is_some_and(|part| path.contains(part)) {
             return Err(Error::denied("the bucket's policy forbids it"));

@@ -3,5 +3,6 @@
 mod bucket;
 mod copies;
 mod keys;
+mod many_packs;
 mod rewrites;
 mod withdrawal;

@@ -26,14 +26,16 @@ impl Worm {
         Worm { target, bucket }
     }
 
-    /// Damages or loses the first locked object with `part` in its path. Returns its path and the end of its lock.
+    /// Damages or loses the first locked object with `part` in its path. Returns its path, and until when snapshots need
+    /// its lock. That of a reused pack lasts longer.
     async fn spoil(&self, part: &str, is_lost: bool) -> (String, u64) {
         let (path, lock) = self.bucket.locks(part).pop_first().unwrap();
+        let needed_ms = self.bucket.locks("/__info_").values().map(|lock| lock.until_ms).max().unwrap();
         self.bucket.delete(&path, false).await.unwrap();
         if !is_lost {
             self.bucket.put(&path, from_bytes("damage"), PutOptions::default()).await.unwrap();
         }
-        (path, lock.until_ms)
+        (path, lock.until_ms.min(needed_ms))
     }
 
     /// A handle whose requests all fail once it has written an object with `part` in its path.

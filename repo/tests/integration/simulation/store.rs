@@ -108,6 +108,8 @@ pub(crate) struct Bucket {
     objects: Vec<(ObjectInfo, Bytes)>,
     /// The path of every `__drop_` marker so far, including deleted ones.
     markers: Vec<String>,
+    /// The labels of the backups that had no lease when they wrote their meta, for example because a prune had removed it.
+    pub(crate) metas_without_lease: Vec<String>,
     /// Folders of the repository that always list as empty.
     pub(crate) hidden: &'static [&'static str],
     /// Puts are refused while the bucket has this many objects or more.
@@ -230,6 +232,11 @@ impl Store for Connection {
             }
             if bucket.quota.is_some_and(|quota| bucket.objects.len() >= quota) {
                 return Err(Error::no_space("the bucket is full"));
+            }
+            if let Some((number, _)) = path.split_once("/__ss_s").and_then(|(_, rest)| rest.split_once("/__meta_"))
+                && bucket.find(&format!("{ROOT}/leases/backup-{number}")).is_err()
+            {
+                bucket.metas_without_lease.push(format!("s{number}"));
             }
             Ok(bucket.write(path, bytes))
         })

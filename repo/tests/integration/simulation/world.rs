@@ -474,7 +474,8 @@ impl World {
         for backup in self.backups.borrow().iter().filter(|_| !self.fills_up.get()) {
             let id = &backup.job.id;
             let mut own = listed.iter().filter(|one| one.summary.as_ref().is_some_and(|summary| summary.id == *id));
-            if !backup.progress.finished.get() || backup.job.lacked_lease.get() {
+            let had_lost_lease = self.observer.bucket().metas_without_lease.iter().any(|label| label == id.label());
+            if !backup.progress.finished.get() || backup.job.lacked_lease.get() || had_lost_lease {
                 self.has_recorded_damage.set(true);
             } else if own.any(|one| one.health.damage().is_some()) {
                 self.report(Violation::UnexpectedError, format!("{id} has finished, but is recorded as damaged"));

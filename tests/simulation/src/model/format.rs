@@ -111,7 +111,7 @@ fn pack_path(pack: &[u8]) -> String {
 }
 
 /// The other copy of a metadata pack.
-pub(super) fn mirror_of(path: &str) -> String {
+pub(crate) fn mirror_of(path: &str) -> String {
     let mut id = hex::decode(&path[path.len() - 32..]).expect("the path of a pack");
     id[8] ^= 1;
     pack_path(&id)

@@ -6,7 +6,7 @@
 pub(crate) mod archive;
 pub(crate) mod cipher;
 pub(crate) mod damage;
-mod format;
+pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod jobs;
 mod objects;

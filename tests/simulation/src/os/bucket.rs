@@ -117,6 +117,11 @@ impl Bucket {
         lock(&self.damage).insert(path.to_owned(), Some(at));
     }
 
+    /// Gives an object a new modification time, and returns its size.
+    pub(crate) fn touch(&self, path: &str) -> Result<u64> {
+        Ok(at_once(self.objects.put(path, from_bytes(self.get(path, None)?), PutOptions::default()))?.bytes)
+    }
+
     /// Makes an object vanish, even a locked one.
     pub(crate) fn lose(&self, path: &str) {
         at_once(self.objects.delete(path, false)).expect("a valid path");

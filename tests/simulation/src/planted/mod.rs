@@ -1,7 +1,7 @@
 //! Mistakes that a run can plant in Coffer, to prove that the checks notice them.
 //!
 //! Most are made outside the product: `store` changes what the storage does, and `sql/planted.rs` changes statements and
-//! replies. The last six are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
+//! replies. The last nine are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
 
 pub(crate) mod store;
 pub(crate) mod thresholds;
@@ -89,6 +89,12 @@ pub(crate) enum Plant {
     SurveyReadsNothing,
     /// A scheduled verification takes every listed object for one that it has checked.
     BaselineHasEverything,
+    /// Retention and copies take an overwritten pack for the one that they have checked.
+    ChecksIgnoreOverwrites,
+    /// Retention does not read the layers of a manifest part that it has decoded before.
+    ChecksSkipKnownLayers,
+    /// A backup does not extend a lock that an earlier one has set.
+    KnownLocksSuffice,
 }
 
 /// Makes restores by time read all snapshots and segments. That is no fault, but it uses the same hook.
@@ -129,6 +135,8 @@ impl Plant {
             Plant::DamageExpiresSnapshots
             | Plant::UnverifiedReplacesVerified
             | Plant::SuccessorUnchecked
+            | Plant::ChecksIgnoreOverwrites
+            | Plant::ChecksSkipKnownLayers
             | Plant::ExpiryIgnoresResults => "retention",
             Plant::AsOfEndsShort => "archive",
             Plant::CopyOmitsChanges | Plant::ReadOnlyForgetsDamage => "damage",
@@ -149,7 +157,7 @@ impl Plant {
                 "deletion"
             }
             Plant::LeasesIgnored => "leases",
-            Plant::PacksUnlocked => "locks",
+            Plant::PacksUnlocked | Plant::KnownLocksSuffice => "locks",
             Plant::ReplicaKeepsStagedRows => "leftovers",
             Plant::HoldKeepsWholeArchive | Plant::RetentionIgnoresRename => "surplus",
         }

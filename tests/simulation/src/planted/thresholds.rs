@@ -1,5 +1,5 @@
 //! Lowers the sizes from which backups share metadata and carry partitions over, so that small databases do both. Packs
-//! can be made small too.
+//! can be made small too, and the shortcuts for repositories with many packs are taken with few.
 //!
 //! That is no fault, but it uses the same hook as the planted faults in Coffer's code.
 
@@ -23,6 +23,9 @@ pub(crate) fn lower(seed: u64, may_share_metas: bool) -> &'static [&'static str]
         ("share-small-metas", variant.is_multiple_of(2) && may_share_metas),
         ("pack-small-layers", variant != 3),
         (SMALL_PACKS, variant == 0),
+        ("divide-small-listings", variant != 2),
+        ("consult-small-baselines", true),
+        ("sample-one-lock", true),
     ];
     let lowered = thresholds.into_iter().filter(|(_, is_low)| *is_low && seed % LOWERED_EVERY == 1);
     LOWERED.get_or_init(|| lowered.map(|(name, _)| name).collect())

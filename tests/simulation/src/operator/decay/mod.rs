@@ -1,5 +1,6 @@
 //! The end of some seeds: stored backups decay while a schedule goes on. Each kind of decay has a schedule of its own.
 
+mod checked_objects;
 mod lost_info;
 mod older_snapshots;
 mod restores;
@@ -30,11 +31,19 @@ pub(crate) enum Decay {
     Results,
     /// A restore is the first to meet damage.
     MetByRestore,
+    /// A pack or a layer that retention has checked is damaged later.
+    CheckedObject,
 }
 
 impl Decay {
-    pub(crate) const ALL: [Decay; 5] =
-        [Decay::Successor, Decay::LostInfo, Decay::IdleHistory, Decay::Results, Decay::MetByRestore];
+    pub(crate) const ALL: [Decay; 6] = [
+        Decay::Successor,
+        Decay::LostInfo,
+        Decay::IdleHistory,
+        Decay::Results,
+        Decay::MetByRestore,
+        Decay::CheckedObject,
+    ];
 }
 
 /// The cluster's only schedule, which backs up one database.
@@ -55,6 +64,7 @@ impl Operator<'_> {
             Decay::LostInfo => Box::pin(self.lose_info()).await?,
             Decay::Results => Box::pin(self.damage_results()).await?,
             Decay::MetByRestore => Box::pin(self.restore_damaged_snapshot()).await?,
+            Decay::CheckedObject => Box::pin(self.damage_checked_object()).await?,
         }
         self.wait_for_jobs().await?;
         self.check_all_clear().await
