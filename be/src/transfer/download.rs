@@ -489,12 +489,11 @@ async fn read_part(
     name: &str,
     wanted: &HashMap<u64, Vec<v1::RestoreTablet>>,
 ) -> Result<Vec<Arc<TabletRecord>>> {
-    let mut reader = repository.tablets(snapshot, name).await?;
+    let ids = wanted.keys().copied().collect();
+    let mut reader = repository.tablets(snapshot, name).await?.only(&ids);
     let mut records = Vec::new();
     while let Some(record) = reader.next().await? {
-        if wanted.contains_key(&record.tablet_id) {
-            records.push(Arc::new(record));
-        }
+        records.push(Arc::new(record));
     }
     Ok(records)
 }

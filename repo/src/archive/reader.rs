@@ -10,17 +10,23 @@ use crate::format::manifest_reader::ManifestReader;
 use crate::format::record::Record;
 use crate::repository::Repository;
 use coffer_stdx::{Error, Result};
+use futures::future::try_join_all;
 use futures::{FutureExt, TryStreamExt};
 use prost::Message;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet, VecDeque};
+
+/// Layered parts that are read at once. Each has about 2 MiB.
+const READ_AHEAD: usize = 16;
 
 /// Yields manifest records. They can be trusted only once the end has been reached.
 pub struct TabletReader<'a> {
     repository: &'a Repository,
     snapshot: &'a SnapshotId,
-    part: Option<ManifestReader>,
-    /// The parts still to read, last first.
-    parts: Vec<String>,
+    open: VecDeque<ManifestReader>,
+    /// The parts still to open.
+    parts: VecDeque<String>,
+    /// `None` for all tablets.
+    wanted: Option<&'a HashSet<u64>>,
     replay: Option<Replay>,
     /// Tablets that are in no part.
     others: Vec<TabletRecord>,
@@ -32,8 +38,8 @@ impl Repository {
         if let Some(point) = Point::parse(name) {
             return TabletReader::at(self, snapshot, point).boxed().await;
         }
-        let parts = vec![name.to_owned()];
-        Ok(TabletReader { repository: self, snapshot, part: None, parts, replay: None, others: Vec::new() })
+        let (open, parts) = (VecDeque::new(), [name.to_owned()].into());
+        Ok(TabletReader { repository: self, snapshot, open, parts, wanted: None, replay: None, others: Vec::new() })
     }
 }
 
@@ -75,15 +81,24 @@ impl<'a> TabletReader<'a> {
         let listed: BTreeSet<u64> =
             partitions.filter(|partition| partition.version > 1).map(|partition| partition.id).collect();
         let others = replay.other_tablets(|partition| listed.contains(&partition));
-        let parts = info.manifests.into_iter().rev().map(|part| part.name).collect();
-        TabletReader { repository, snapshot, part: None, parts, replay: Some(replay), others }
+        let parts = info.manifests.into_iter().map(|part| part.name).collect();
+        TabletReader { repository, snapshot, open: VecDeque::new(), parts, wanted: None, replay: Some(replay), others }
+    }
+
+    /// Yields only these tablets, which is much faster if they are few.
+    #[must_use]
+    pub fn only(mut self, tablets: &'a HashSet<u64>) -> Self {
+        self.others.retain(|tablet| tablets.contains(&tablet.tablet_id));
+        TabletReader { wanted: Some(tablets), ..self }
     }
 
     /// The next tablet, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<TabletRecord>> {
         while let Some(tablet) = self.next_stored().await? {
             let Some(replay) = &mut self.replay else { return Ok(Some(tablet)) };
-            if let Some(advanced) = replay.advance_stored(tablet)? {
+            if let Some(advanced) = replay.advance_stored(tablet)?
+                && self.wanted.is_none_or(|wanted| wanted.contains(&advanced.tablet_id))
+            {
                 return Ok(Some(advanced));
             }
         }
@@ -101,15 +116,26 @@ impl<'a> TabletReader<'a> {
     }
 
     async fn next_stored(&mut self) -> Result<Option<TabletRecord>> {
+        let (wanted, replay) = (self.wanted, self.replay.as_ref());
+        let is_needed =
+            |id| wanted.is_none_or(|wanted| wanted.contains(&id)) || replay.is_some_and(|replay| replay.is_root(id));
         loop {
-            if let Some(part) = &mut self.part
-                && let Some(tablet) = part.next().await?
+            if let Some(part) = self.open.front_mut()
+                && let Some(tablet) = part.next_among(is_needed).await?
             {
                 return Ok(Some(tablet));
             }
-            self.part = None;
-            let Some(name) = self.parts.pop() else { return Ok(None) };
-            self.part = Some(self.repository.manifest(self.snapshot, &name).await?);
+            // Any other part would keep its request open, and with it a broker's memory, until its turn.
+            let count = if self.open.pop_front().is_some_and(|part| part.is_layered()) { READ_AHEAD } else { 1 };
+            if !self.open.is_empty() {
+                continue;
+            }
+            let names = Vec::from_iter(self.parts.drain(..count.min(self.parts.len())));
+            if names.is_empty() {
+                return Ok(None);
+            }
+            let reads = Vec::from_iter(names.iter().map(|name| self.repository.manifest(self.snapshot, name).boxed()));
+            self.open.extend(try_join_all(reads).await?);
         }
     }
 }

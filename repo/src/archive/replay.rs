@@ -134,6 +134,11 @@ impl Replay {
         self.added.get(&tablet)?.root
     }
 
+    /// Whether another tablet starts with the rows that this one has in the snapshot.
+    pub(super) fn is_root(&self, tablet: u64) -> bool {
+        self.roots.contains_key(&tablet)
+    }
+
     pub(super) fn apply(&mut self, change: Change) -> Result<()> {
         self.database = change.database.or(self.database.take());
         self.properties = change.properties.or(self.properties.take());

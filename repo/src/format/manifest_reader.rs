@@ -90,6 +90,32 @@ impl ManifestReader {
         Ok(None)
     }
 
+    /// The next tablet whose id `is_wanted`. A layered part's other records are not decoded, and not [counted](Self::counts).
+    pub(crate) async fn next_among(&mut self, is_wanted: impl Fn(u64) -> bool) -> Result<Option<TabletRecord>> {
+        while self.is_layered() {
+            let rest = self.records.clone();
+            match self.next_layered(|record| Outline::tablet_id_in(&record))? {
+                Some(id) if is_wanted(id) => {
+                    self.records = rest;
+                    break;
+                }
+                Some(_) => {}
+                None => return Ok(None),
+            }
+        }
+        while let Some(tablet) = self.next().await? {
+            if is_wanted(tablet.tablet_id) {
+                return Ok(Some(tablet));
+            }
+        }
+        Ok(None)
+    }
+
+    /// If so, it has been read and verified, and holds no request open.
+    pub(crate) fn is_layered(&self) -> bool {
+        self.expanded.is_some()
+    }
+
     /// Like [`ManifestReader::next`], but returns the tablet's id and its protobuf-encoded record, for forwarding.
     pub async fn next_encoded(&mut self) -> Result<Option<(u64, Vec<u8>)>> {
         Ok(self.next().await?.map(|tablet| (tablet.tablet_id, tablet.encode_to_vec())))

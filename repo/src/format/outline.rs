@@ -53,6 +53,18 @@ impl Outline {
         Ok(Outline { encoded, ..outline })
     }
 
+    /// The tablet's id alone, which is found without looking at its files.
+    pub(crate) fn tablet_id_in(encoded: &[u8]) -> Result<u64> {
+        let mut tablet_id = 0;
+        for_each_field(encoded, |field| {
+            if let Field::Number(1, id) = field {
+                tablet_id = id;
+            }
+            Ok(())
+        })?;
+        Ok(tablet_id)
+    }
+
     fn add_rowset(&mut self, rowset: &[u8]) -> Result<()> {
         for_each_field(rowset, |field| match field {
             Field::Bytes(4, file) => self.add_file(file),

@@ -63,10 +63,17 @@ async fn start(dir: &Path) -> (Repository, Link) {
 async fn tablets(repository: &Repository, records: u64) -> Vec<TabletRecord> {
     let all = repository.summaries(vec![sample::id().label().to_owned()]).await.unwrap();
     let located = repository.locate(&all, all[0].summary.as_ref().unwrap(), START + records).await.unwrap().unwrap();
-    let mut reader = repository.tablets(&located.base, &located.point.unwrap().to_string()).await.unwrap();
-    let mut found = Vec::new();
+    let point = located.point.unwrap().to_string();
+    let (mut reader, mut found) = (repository.tablets(&located.base, &point).await.unwrap(), Vec::new());
     while let Some(tablet) = reader.next().await.unwrap() {
         found.push(tablet);
+    }
+    // A tablet that is read alone still gets the rows of its origin.
+    for tablet in &found {
+        let alone = [tablet.tablet_id].into();
+        let mut reader = repository.tablets(&located.base, &point).await.unwrap().only(&alone);
+        assert_eq!(reader.next().await.unwrap().as_ref(), Some(tablet));
+        assert_eq!(reader.next().await.unwrap(), None);
     }
     found.sort_by_key(|tablet| tablet.tablet_id);
     found

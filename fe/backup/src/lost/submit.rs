@@ -21,7 +21,7 @@ use coffer_repo::points::RecoveryPoint;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 pub(super) const ALLOW_EMPTY: &str = "allow_empty";
 
@@ -150,12 +150,11 @@ impl Request<'_> {
     }
 
     async fn sizes(&self, source: &Source) -> Result<Sizes> {
-        let wanted: BTreeSet<u64> = source.versions.keys().map(|id| source.stored_id(*id).0).collect();
+        let wanted = source.versions.keys().map(|id| source.stored_id(*id).0).collect();
         let mut sizes = Sizes::new();
         for name in &source.manifests {
-            let part = sizes::read_part(&self.listing.open, &source.snapshot, name).boxed();
-            let part = within_more("the repository", READ_TIMEOUT, part).await?;
-            sizes.extend(part.into_iter().filter(|(id, _)| wanted.contains(id)));
+            let part = sizes::read_some(&self.listing.open, &source.snapshot, name, &wanted).boxed();
+            sizes.extend(within_more("the repository", READ_TIMEOUT, part).await?);
         }
         Ok(sizes)
     }

@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 use tokio::sync::Semaphore;
 
-const READS: usize = 4;
+/// Manifest parts that are read at once.
+const READS: usize = 16;
 /// Maximum bytes of records that the leader caches per job.
 const KEPT_RECORD_BYTES: usize = 128 << 20;
 /// Maximum bytes of records per task.
@@ -83,6 +84,9 @@ impl Reader<'_> {
         let mut index = Index::default();
         let numbered: Vec<(usize, &String)> = names.iter().enumerate().collect();
         for some in numbered.chunks(READS) {
+            if index.tablets.len() == self.wanted.len() {
+                break;
+            }
             for part in join_all(some.iter().map(|(number, name)| self.read_part(name, *number))).await {
                 match part {
                     Err(error) if is_damage(&error) => {
@@ -100,14 +104,12 @@ impl Reader<'_> {
     }
 
     async fn read_part(&self, name: &str, part: usize) -> Result<Vec<(u64, Entry)>> {
-        let mut reader = self.repository.tablets(self.snapshot, name).await?;
+        let mut reader = self.repository.tablets(self.snapshot, name).await?.only(&self.wanted);
         let mut entries = Vec::new();
         while let Some((tablet, record)) = reader.next_encoded().await? {
-            if self.wanted.contains(&tablet) {
-                let take = |room: usize| room.checked_sub(record.len());
-                let fits = self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
-                entries.push((tablet, Entry { part, record: if fits { record } else { Vec::new() } }));
-            }
+            let take = |room: usize| room.checked_sub(record.len());
+            let fits = self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+            entries.push((tablet, Entry { part, record: if fits { record } else { Vec::new() } }));
         }
         Ok(entries)
     }

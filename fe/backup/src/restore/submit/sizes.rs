@@ -10,6 +10,7 @@ use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1::Disk;
+use coffer_repo::archive::TabletReader;
 use coffer_repo::verdict::is_damage;
 use coffer_repo::{Repository, SnapshotId, SnapshotInfo, TabletRecord, Totals};
 use futures::future::join_all;
@@ -18,7 +19,8 @@ use std::time::Duration;
 
 /// Added to the timeout for each file of the snapshot, which allows for about 2 MB of manifests per second.
 const MICROSECONDS_PER_FILE: u64 = 50;
-const READS: usize = 4;
+/// Manifest parts that are read at once.
+const READS: usize = 16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
@@ -89,10 +91,10 @@ async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u6
         if listing.iter().map(Vec::len).sum::<usize>() >= tablets.len() {
             break;
         }
-        for part in join_all(some.iter().map(|part| read_part(open, &snapshot, &part.name))).await {
+        for part in join_all(some.iter().map(|part| read_some(open, &snapshot, &part.name, tablets))).await {
             match part {
                 Err(error) if is_damage(&error) => damage = Some(error),
-                part => listing.push(part?.into_iter().filter(|(tablet, _)| tablets.contains(tablet)).collect()),
+                part => listing.push(part?),
             }
         }
     }
@@ -100,7 +102,20 @@ async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u6
 }
 
 pub(crate) async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size)>> {
-    let mut part = open.tablets(snapshot, name).await?;
+    sizes_in(open.tablets(snapshot, name).await?).await
+}
+
+/// Like [`read_part`], for some tablets.
+pub(crate) async fn read_some(
+    open: &Repository,
+    snapshot: &SnapshotId,
+    name: &str,
+    tablets: &HashSet<u64>,
+) -> Result<Vec<(u64, Size)>> {
+    sizes_in(open.tablets(snapshot, name).await?.only(tablets)).await
+}
+
+async fn sizes_in(mut part: TabletReader<'_>) -> Result<Vec<(u64, Size)>> {
     let mut found = Vec::new();
     while let Some(tablet) = part.next().await? {
         found.push((tablet.tablet_id, Size::of(&tablet)));
