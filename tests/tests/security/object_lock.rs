@@ -21,6 +21,13 @@ fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
     xml.split(&open).skip(1).filter_map(|rest| Some(rest.split_once(&close)?.0)).collect()
 }
 
+/// The seconds from one retention date to another that is less than a day later.
+fn seconds_between(earlier: &str, later: &str) -> anyhow::Result<i64> {
+    let of_day =
+        |date: &str| date[11..19].split(':').try_fold(0, |sum, part| anyhow::Ok(sum * 60 + part.parse::<i64>()?));
+    Ok((of_day(later)? - of_day(earlier)?).rem_euclid(86_400))
+}
+
 impl Bucket {
     fn of(test: &str) -> Option<Bucket> {
         let s3 = S3::of(&format!("object_lock::{test}"))?;
@@ -143,6 +150,9 @@ async fn locks_are_extended_and_respected(bucket: &Bucket, access: &str, key: &s
             assert_eq!(until, "", "{key}");
         } else if key.contains("__ss_one/") || key.contains("__ss_three/") {
             assert!(!until.is_empty() && until < newest, "{key}: {until}");
+        } else if key.contains("/packs/") {
+            // A reused pack is locked for up to a tenth of the period longer.
+            assert!(until >= newest && seconds_between(newest, until)? <= 720, "{key}: {until}, not {newest}");
         } else {
             assert_eq!(until, newest, "{key}");
         }
@@ -241,7 +251,8 @@ async fn retention_keeps_locked_snapshots_and_a_repaired_pack_is_locked_again() 
     sql.run(&format!("REPAIR SNAPSHOT `{label}` ON r")).await?;
     assert_eq!(sql.job_finished("SHOW VERIFY").await?.get("Status"), "[OK]");
     let after = bucket.locks().await?;
-    assert!(!after[pack].is_empty() && after[pack] == before[pack], "{after:?}");
+    let newest = before.iter().find(|(key, _)| key.contains(&format!("{label}/__info_"))).context("no info")?.1;
+    assert!(!newest.is_empty() && after[pack] >= *newest, "{after:?}");
     let records: Vec<_> = after.iter().filter(|(key, _)| key.contains("/verification/")).collect();
     assert!(!records.is_empty() && records.iter().all(|(_, until)| until.is_empty()), "{records:?}");
     Ok(())
