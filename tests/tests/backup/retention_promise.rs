@@ -55,6 +55,8 @@ async fn check_traffic(db: &mut Database<'_>) -> Outcome {
     assert_eq!((rows[0].get("Upload"), rows[0].get("UploadBytes")), ("unknown", "NULL"));
     assert!(rows[0].get("Assumptions").contains("not known yet"), "{rows:?}");
 
+    assert!(db.sql().error(&ask("PROPERTIES ('copy_to' = 'd')")).await?.message.contains("same"));
+
     let proposed = "PROPERTIES ('type' = 'full', 'continuous' = '', 'drill_every' = '10 DAY')";
     let rows = db.sql().query(&format!("{} AND Activity = 'TOTAL'", ask(proposed))).await?;
     let totals = rows.iter().flat_map(|row| [number(row, "UploadBytes"), number(row, "DownloadBytes")]);

@@ -75,6 +75,7 @@ pub async fn explain(context: &Context, name: &str, properties: &Properties) -> 
 pub async fn traffic(context: &Context, name: &str, properties: &Properties) -> Result<Vec<Traffic>> {
     let actual = context.meta.view(State::clone);
     let (proposed, id) = as_proposed(actual.clone(), name, properties)?;
+    check_copies(context, &proposed, &proposed.schedules[&id].spec, &properties::for_alter(properties)?).await?;
     Box::pin(survey::traffic(context, &actual, &proposed, &id)).await
 }
 

@@ -116,7 +116,7 @@ impl Inputs<'_> {
             let caveat = if ms < WHOLE_DAY_MS { ", which misses loads at other times of day" } else { "" };
             text += &format!("; {daily} change a day, measured over at least {}{caveat}", about(ms));
         }
-        if self.unmeasured().next().is_some() {
+        if self.unmeasured().next().is_some() && settings.full_every_runs != Some(1) {
             let until = "until an incremental backup follows an earlier run";
             text += &format!("; the change of {} is left out {until}", extent(self.unmeasured()));
         }
