@@ -7,7 +7,7 @@ use crate::protect::lease::Remover;
 use crate::read::health::{Health, Wanted};
 use crate::read::part_summaries::IntactLayers;
 use crate::repository::Repository;
-use crate::repository::objects::{Packs, concurrently, unless_transient};
+use crate::repository::objects::{Packs, Stat, concurrently, unless_transient};
 use crate::verdict::{Damage, DamageKind, Depth, Folder, Verdict};
 use crate::write::references::{Listing, References};
 use coffer_stdx::{Error, Result};
@@ -33,6 +33,8 @@ pub(crate) struct Prior<'a> {
     pub(crate) packs: Option<&'a Packs>,
     pub(crate) shared: Option<&'a Shared>,
     pub(crate) health: Option<&'a Health>,
+    /// With this, packs that were overwritten since their first use are read in full.
+    pub(crate) first_uses: Option<&'a FirstUses>,
 }
 
 /// What several examinations in a row read only once.
@@ -48,6 +50,27 @@ struct SharedListing {
     /// How many examinations have listed their own jobs.
     turns: usize,
     has_all: bool,
+}
+
+/// For each job, when the first snapshot that uses its packs was committed, by the store's clock.
+#[derive(Debug)]
+pub(crate) struct FirstUses(BTreeMap<PackPrefix, u64>);
+
+impl FirstUses {
+    /// Takes the jobs of each snapshot, and the time of its commit.
+    pub(crate) fn of(commits: Vec<(Arc<[PackPrefix]>, u64)>) -> FirstUses {
+        let mut first = BTreeMap::<PackPrefix, u64>::new();
+        for (jobs, committed_ms) in commits {
+            for job in jobs.iter() {
+                first.entry(*job).and_modify(|ms| *ms = committed_ms.min(*ms)).or_insert(committed_ms);
+            }
+        }
+        FirstUses(first)
+    }
+
+    fn is_rewritten(&self, pack: &PackId, stat: Stat) -> bool {
+        self.0.get(&pack.prefix()).is_some_and(|ms| stat.modified_ms > *ms)
+    }
 }
 
 impl Repository {
@@ -136,7 +159,15 @@ impl Repository {
             None => None,
         };
         let listed = prior.packs.or(listing.as_ref().map(|listing| &listing.packs));
-        let mut bad = self.bad_packs(&references, depth, listed).await?;
+        let (mut bad, relisted) = self.bad_packs(&references, depth, listed).await?;
+        if let Some(first_uses) = prior.first_uses.filter(|_| found.is_empty()) {
+            let stat = |pack| relisted.get_key_value(pack).or_else(|| listed?.get_key_value(pack));
+            let present = references.packs.keys().filter(|pack| !bad.contains_key(pack)).filter_map(stat);
+            let rewritten = present.filter(|(pack, stat)| first_uses.is_rewritten(pack, **stat));
+            let rewritten = Packs::from_iter(rewritten.map(|(pack, stat)| (*pack, *stat)));
+            let damaged = self.damaged_by_rewrite(id, &root.parts, rewritten).boxed().await?;
+            bad.extend(damaged.into_iter().map(|pack| (pack, DamageKind::Corrupt)));
+        }
         if depth >= Depth::Records {
             let ids = [id.clone()].into();
             let health =
@@ -196,20 +227,20 @@ impl Repository {
         Ok((all, found))
     }
 
-    /// The packs that are absent or too short, or at [`Depth::Footers`] lack their footer.
+    /// The packs that are absent or too short, or at [`Depth::Footers`] lack their footer. Also returns what it has listed.
     async fn bad_packs(
         &self,
         references: &References,
         depth: Depth,
         listed: Option<&Packs>,
-    ) -> Result<BTreeMap<PackId, DamageKind>> {
+    ) -> Result<(BTreeMap<PackId, DamageKind>, Packs)> {
         let mut doubtful = Vec::from_iter(references.packs.keys().copied());
         if let Some(listed) = listed {
             // That listing may be older than the snapshot, or than a repair.
             doubtful = self.bad_among(doubtful, references, depth, listed).await?.into_keys().collect();
         }
         let stored = self.packs_of(&doubtful.iter().map(PackId::prefix).collect()).await?;
-        self.bad_among(doubtful, references, depth, &stored).await
+        Ok((self.bad_among(doubtful, references, depth, &stored).await?, stored))
     }
 
     /// A listing that has the packs of these jobs, unless they are better listed by each examination itself.

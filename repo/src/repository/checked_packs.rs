@@ -22,6 +22,8 @@ const UNUSED_DAYS: u16 = 8;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Checked {
     pub(crate) has_footer: bool,
+    /// Whether it was written again after its first use, and has passed the check for such packs.
+    pub(crate) is_good_rewrite: bool,
     /// The hash of how the pack was listed in another repository, when a copy found the same footer there.
     original: u64,
     /// In seconds; 0 if no lock is known.

@@ -27,6 +27,7 @@ mod rebuild;
 mod references;
 mod report;
 mod request;
+mod rewrites;
 mod rotation;
 mod second_copy;
 mod segments;

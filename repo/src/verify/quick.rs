@@ -3,7 +3,7 @@
 use super::check::PackContents;
 use super::report::{Finding, MAX_FINDINGS};
 use super::request::Scope;
-use crate::examine::{Prior, Shared};
+use crate::examine::{FirstUses, Prior, Shared};
 use crate::format::layout::{PackId, SnapshotId};
 use crate::points::Archives;
 use crate::read::health::Health;
@@ -13,9 +13,10 @@ use crate::repository::shelf::Source;
 use crate::verdict::{Damage, DamageKind, Depth, Verdict};
 use crate::view::Infos;
 use coffer_stdx::{Error, Result};
-use futures::TryStreamExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt, TryStreamExt};
 use std::sync::{Mutex, PoisonError};
+use tokio::sync::OnceCell;
 
 /// Examinations of several snapshots of one repository. They write nothing.
 #[non_exhaustive]
@@ -26,6 +27,8 @@ pub struct QuickChecks {
     common_damage: Option<Finding>,
     news: Mutex<Vec<Finding>>,
     shared: Shared,
+    /// From the listing that the first [`QuickChecks::check`] was given.
+    first_uses: OnceCell<FirstUses>,
 }
 
 impl Repository {
@@ -62,6 +65,7 @@ impl Repository {
                 common_damage,
                 news: Mutex::default(),
                 shared: Shared::default(),
+                first_uses: OnceCell::new(),
             })
         })
     }
@@ -75,14 +79,18 @@ impl QuickChecks {
     }
 
     /// Why nothing may expire in favour of this snapshot, which `infos` lists: the repository's own objects are damaged, the
-    /// snapshot is not [reliable](Verdict::is_reliable) at [`Depth::Footers`], or its own segment is damaged.
+    /// snapshot is not [reliable](Verdict::is_reliable) at [`Depth::Footers`], one of its packs was overwritten with other
+    /// data, or its own segment is damaged.
     pub fn check<'a>(
         &'a self,
         id: &'a SnapshotId,
         infos: &'a Infos,
         archives: &'a Archives,
     ) -> BoxFuture<'a, Result<Option<Finding>>> {
-        Box::pin(self.check_with(id, infos.prior(id), archives))
+        Box::pin(async move {
+            let first_uses = self.first_uses.get_or_try_init(|| infos.commits().map_ok(FirstUses::of).boxed()).await?;
+            self.check_with(id, Prior { first_uses: Some(first_uses), ..infos.prior(id) }, archives).await
+        })
     }
 
     /// Whether a snapshot that `infos` lists is whole at [`Depth::Objects`].

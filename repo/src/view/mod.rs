@@ -14,7 +14,7 @@ pub use scope::Scope;
 
 use crate::examine::Prior;
 use crate::format::info::SnapshotInfo;
-use crate::format::layout::{SnapshotId, SnapshotObject};
+use crate::format::layout::{PackPrefix, SnapshotId, SnapshotObject};
 use crate::format::root::Root;
 use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
@@ -29,7 +29,7 @@ use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use list::{Detail, Folders, Found, Listed, Query};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// A repository whose labels are listed, so that the caller can size its timeout for the rest.
 #[derive(Debug)]
@@ -223,6 +223,23 @@ impl Infos {
         let folder = Folder { infos: vec![info.clone()], has_marker: self.marked.contains(id), has_meta: true };
         let root = self.roots.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
         Prior { folder: Some(folder), root, ..Prior::default() }
+    }
+
+    /// The jobs of each listed snapshot, with the time of its commit. Unreadable infos are left out.
+    pub(crate) async fn commits(&self) -> Result<Vec<(Arc<[PackPrefix]>, u64)>> {
+        let read = |id: SnapshotId| {
+            async move {
+                let (info, stat) = &self.objects[&id];
+                let mut root = self.prior(&id).root;
+                if root.is_none() {
+                    let read = unless_transient(self.repository.describe_info(&id, info, *stat, Source::Known).await)?;
+                    root = read.and_then(|described| described.root.clone()).ok();
+                }
+                Ok(root.map(|root| (root.jobs, stat.modified_ms)))
+            }
+            .boxed()
+        };
+        Ok(concurrently_small(self.objects.keys().cloned().collect(), read).await?.into_iter().flatten().collect())
     }
 
     /// Reads a listed snapshot's info and tally from the storage. If that fails for good, the next listing reads it again.

@@ -78,6 +78,23 @@ async fn a_successor_is_checked_although_no_later_backup_has_uploaded_anything()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_newest_snapshot_is_checked_when_retention_finds_an_older_one_damaged() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '3')").await?;
+    db.run_schedule().await?;
+    db.run_schedule().await?;
+    let (newest, shared) = (db.run_schedule().await?, db.files("packs"));
+    shared.iter().try_for_each(std::fs::remove_file)?;
+    db.run("ALTER BACKUP SCHEDULE d SET ('keep_last' = '2')").await?;
+    db.wait_for_schedule(|row| row.get("LastError").contains(&newest)).await?;
+    assert_eq!(state(&db, &newest).await?, "DAMAGED");
+    assert_eq!(db.labels_in("d").await?.len(), 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_a_prune_or_a_listing_has_found_stays_in_the_verdict_until_the_snapshot_is_dropped() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;

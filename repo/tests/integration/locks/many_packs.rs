@@ -208,6 +208,29 @@ async fn a_check_finds_what_has_happened_since_the_last_one() {
 }
 
 #[tokio::test]
+async fn an_overwritten_pack_with_a_good_footer_stops_an_expiry_and_a_repaired_one_does_not() {
+    let mut site = Site::after_runs(1, 200, None).await;
+    let path = site.path(0, 199);
+    let read = async |path: &str| coffer_store::read_all(&*site.bucket, path, u64::MAX).await.unwrap().to_vec();
+    let (intact, another) = (read(&path).await, read(&site.path(0, 198)).await);
+    let mut flipped = intact.clone();
+    flipped[20] ^= 1;
+    let committed_ms = now_ms();
+    for (content, is_damaged) in [(flipped, true), (another, true), (intact, false)] {
+        site.put(&path, content.clone()).await;
+        while site.bucket.stat(&path).await.unwrap().modified_ms <= committed_ms {
+            site.put(&path, content.clone()).await;
+        }
+        site.back_up().await;
+        let (open, newest) = (&site.repository, snapshot(site.runs - 1));
+        let (_, infos) = open.begin_listing().await.unwrap().starting_with("s").await.unwrap();
+        let (checks, archives) = (open.quick_checks().await.unwrap(), open.archives().await.unwrap());
+        let found = checks.check(&newest, &infos, &archives).await.unwrap();
+        assert_eq!(found.map(|finding| finding.object), is_damaged.then(|| path.clone()));
+    }
+}
+
+#[tokio::test]
 async fn reused_packs_are_locked_in_steps_and_again_once_their_locks_are_lifted() {
     let mut site = Site::after_runs(2, 400, Some(PERIOD_MS)).await;
     for is_lifted in [false, true] {

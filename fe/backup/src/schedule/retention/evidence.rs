@@ -134,7 +134,8 @@ impl<'a> Evidence<'a> {
         Ok(stream::iter(plans).map(check).buffered(PARALLEL).boxed().collect().await)
     }
 
-    /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires.
+    /// Joins the plans of the destinations that share the repository, and checks the newest snapshot if any other expires. It
+    /// does so too if another has turned out to be damaged, because the two may share the damaged pack.
     async fn plan_database(
         &self,
         database: &str,
@@ -153,7 +154,7 @@ impl<'a> Evidence<'a> {
             problem = problem.or(plan.problem);
         }
         let mut plan = Plan { decisions, problem: None };
-        if problem.is_none() && plan.expiring().next().is_some() {
+        if problem.is_none() && (plan.expiring().next().is_some() || self.has_found_damage_in(&plan)) {
             problem = match newest_id {
                 Some(id) => {
                     self.check(&id).await.map_or_else(Some, |found| Some(plan::check_found_damage(newest, &found?)))
@@ -163,6 +164,13 @@ impl<'a> Evidence<'a> {
         }
         problem.into_iter().for_each(|problem| plan.suspend(problem));
         plan
+    }
+
+    fn has_found_damage_in(&self, plan: &Plan) -> bool {
+        let mut damaged = plan.decisions.iter().filter(|(one, _)| one.integrity == Integrity::Damaged).peekable();
+        let found = damaged.peek().and(self.checks.get()).into_iter().flatten().flat_map(QuickChecks::unrecorded);
+        let labels = BTreeSet::from_iter(found.flat_map(|finding| finding.snapshots));
+        damaged.any(|(one, _)| labels.contains(one.id.label()))
     }
 
     /// The segments that may be damaged. `None` if the cluster knows of damage, but not where it is.
