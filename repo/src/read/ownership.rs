@@ -113,7 +113,13 @@ fn claim_of_snapshot(folder: &[Surveyed], expired: bool) -> Evidence {
         None => expired,
         Some(_) => roots().all(|root| root.damaged && root.evidence.jobs.is_empty()) && has_one_writer(folder, expired),
     };
-    let is_meant = |found: &&Surveyed| takes_all || (found.is_root() && is_broken(found) == any_broken);
+    // A damaged meta is of no use to any job, and on its own it would look like a snapshot that has lost its info.
+    let takes_damaged_meta = any_broken && roots().all(is_broken);
+    let is_meant = |found: &&Surveyed| {
+        takes_all
+            || found.is_root() && is_broken(found) == any_broken
+            || takes_damaged_meta && found.is_meta() && found.damaged
+    };
     let mut claim = Evidence::default();
     folder.iter().filter(is_meant).for_each(|found| claim.include(found));
     claim

@@ -306,6 +306,9 @@ async fn no_damage_makes_a_drop_or_a_cleanup_delete_another_jobs_objects() {
         } else {
             repository.remove_snapshot(&sample::id(), ours.backup_time_ms, &|| Ok(())).await.unwrap();
             assert!(!repository.label_exists(sample::id().label()).await.unwrap(), "case {case}");
+            // It would look like a snapshot that has lost its info.
+            let has_meta = store.stat(&path(&ours.meta.name)).await.is_ok();
+            assert!(damages[1] == Damage::Intact || !has_meta, "case {case}: {damages:?}");
         }
         let after = paths(&*store).await;
         assert!(before.iter().all(|path| after.contains(path)), "case {case}: {damages:?}");
