@@ -10,6 +10,9 @@ const FRONTEND: &str = "coffer_fe_storage_requests_total";
 const BACKEND: &str = "coffer_be_storage_requests_total";
 /// Requests per activity that depend on timing, such as one more batch of the log.
 const SLACK: u64 = 12;
+/// Timing also decides how many jobs copy a run's snapshots. Each further one may make this many requests, and so may its
+/// retention pass.
+const PER_COPY_JOB: u64 = 90;
 /// More runs than a repository needs for its first index.
 const MAX_RUNS: u64 = 24;
 /// Several times as many as a database has without them.
@@ -68,6 +71,7 @@ async fn run(cluster: &Cluster) -> Outcome {
 /// The requests of one run, up to the end of its verifications in both repositories.
 async fn count_run(cluster: &Cluster) -> Result<Counts> {
     let (before, verified) = (by_activity(cluster).await?, cluster.sql().query("SHOW VERIFY").await?);
+    let copied = cluster.sql().query("SHOW COPY").await?;
     run(cluster).await?;
     eventually("both repositories are verified", TIMEOUT, || async {
         let mut jobs = cluster.sql().query("SHOW VERIFY").await?;
@@ -77,7 +81,9 @@ async fn count_run(cluster: &Cluster) -> Result<Counts> {
     })
     .await?;
     settle(cluster).await?;
-    let after = by_activity(cluster).await?;
+    let (mut after, mut copies) = (by_activity(cluster).await?, cluster.sql().query("SHOW COPY").await?);
+    copies.retain(|job| copied.iter().all(|old| old.get("JobId") != job.get("JobId")));
+    after.insert("copy jobs".to_owned(), copies.len() as u64);
     Ok(after.iter().map(|(activity, total)| (activity.clone(), total - count(&before, activity))).collect())
 }
 
@@ -156,8 +162,12 @@ async fn no_activity_grows_with_age_or_packs_or_faster_than_the_databases() -> O
         assert!(count(&base, &format!("run: {activity}")) > 0, "nothing counts as {activity}: {base:#?}");
     }
     for (what, found, percent) in [("age", &old, 125), ("packs", &large, 110), ("4 times the databases", &wide, 440)] {
+        let more_jobs = count(found, "run: copy jobs").saturating_sub(count(&base, "run: copy jobs"));
+        let slack = |key: &str| {
+            SLACK + if ["run: copy", "run: retention"].contains(&key) { more_jobs * PER_COPY_JOB } else { 0 }
+        };
         let grown =
-            Vec::from_iter(found.iter().filter(|(key, made)| **made > count(&base, key) * percent / 100 + SLACK));
+            Vec::from_iter(found.iter().filter(|(key, made)| **made > count(&base, key) * percent / 100 + slack(key)));
         assert!(grown.is_empty(), "{grown:?} grew with {what}\nbase: {base:?}\nfound: {found:?}");
     }
     Ok(())
