@@ -38,7 +38,7 @@ impl Repository {
         }
         let now_ms = self.store_time(clock).await?;
         let lock_on = |path: String| async move { self.lock_on(&path, &mut Some(now_ms)).await }.boxed();
-        for (pack, lock) in self.locked_packs(&garbage.packs, now_ms).boxed().await? {
+        for (pack, lock) in self.locked_among(&garbage.packs, now_ms).boxed().await? {
             locked.packs.push((pack, garbage.packs[&pack].bytes, lock));
             locked.jobs.insert(pack.prefix());
             garbage.keep_pack(&pack);

@@ -10,13 +10,14 @@
 
 use crate::format::layout::{PackId, PackPrefix};
 use crate::repository::Repository;
-use crate::repository::objects::{Packs, concurrently_small};
+use crate::repository::checked_packs::ObjectName;
+use crate::repository::objects::{Packs, Stat, concurrently_small};
 use coffer_stdx::Result;
 use coffer_stdx::simulation::is_planted;
 use coffer_stdx::time::now_ms;
 use coffer_store::lock::{LockMode, LockState, Retention};
 use futures::FutureExt;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The steps in one period.
 const STEPS: u64 = 10;
@@ -74,10 +75,14 @@ impl Repository {
         Ok(states.into_iter().filter(|(_, state)| is_weak(state)).map(|(pack, _)| pack).collect())
     }
 
-    /// Those of the `stored` packs that cannot be deleted at `now_ms`, each with a description of its lock.
-    pub(crate) async fn locked_packs(&self, stored: &Packs, now_ms: u64) -> Result<Vec<(PackId, String)>> {
+    /// Those of the `stored` objects that cannot be deleted at `now_ms`, each with a description of its lock.
+    pub(crate) async fn locked_among<K: ObjectName>(
+        &self,
+        stored: &BTreeMap<K, Stat>,
+        now_ms: u64,
+    ) -> Result<Vec<(K, String)>> {
         let (known, others) =
-            self.split_by_known_locks(stored.keys().copied().collect(), stored, |lock| lock.until_ms > now_ms).await?;
+            self.split_by_known_locks(stored.keys().cloned().collect(), stored, |lock| lock.until_ms > now_ms).await?;
         let known =
             known.into_iter().map(|(pack, lock)| (pack, LockState { retention: Some(lock), legal_hold: false }));
         let mut locked = Vec::new();
@@ -87,17 +92,17 @@ impl Repository {
         Ok(locked)
     }
 
-    fn known_lock(&self, pack: &PackId, stored: &Packs) -> Option<Retention> {
+    fn known_lock<K: ObjectName>(&self, pack: &K, stored: &BTreeMap<K, Stat>) -> Option<Retention> {
         self.checked(pack, *stored.get(pack)?).lock()
     }
 
     /// The packs with a known lock that `suffices`, and the others.
-    async fn split_by_known_locks(
+    async fn split_by_known_locks<K: ObjectName>(
         &self,
-        packs: Vec<PackId>,
-        stored: &Packs,
+        packs: Vec<K>,
+        stored: &BTreeMap<K, Stat>,
         suffices: impl Fn(Retention) -> bool,
-    ) -> Result<(Vec<(PackId, Retention)>, Vec<PackId>)> {
+    ) -> Result<(Vec<(K, Retention)>, Vec<K>)> {
         let (mut known, mut others) = (Vec::new(), Vec::new());
         for pack in packs {
             match self.known_lock(&pack, stored).filter(|lock| suffices(*lock)) {
@@ -110,8 +115,8 @@ impl Repository {
         if known.len() > count {
             let stride = known.len() / count;
             let first = (uuid::Uuid::new_v4().as_u64_pair().1 % stride as u64) as usize;
-            let sample = Vec::from_iter(known.iter().copied().skip(first).step_by(stride).take(count));
-            let states = self.read_locks(sample.iter().map(|(pack, _)| *pack).collect(), stored).await?;
+            let sample = Vec::from_iter(known.iter().skip(first).step_by(stride).take(count).cloned());
+            let states = self.read_locks(sample.iter().map(|(pack, _)| pack.clone()).collect(), stored).await?;
             let mut pairs = sample.iter().zip(states);
             if pairs.all(|((_, known), (_, state))| state.retention.is_some_and(|lock| covers(lock, *known))) {
                 return Ok((known, others));
@@ -125,10 +130,14 @@ impl Repository {
         Ok((Vec::new(), others))
     }
 
-    async fn read_locks(&self, packs: Vec<PackId>, stored: &Packs) -> Result<Vec<(PackId, LockState)>> {
-        let read = |pack: PackId| {
+    async fn read_locks<K: ObjectName>(
+        &self,
+        packs: Vec<K>,
+        stored: &BTreeMap<K, Stat>,
+    ) -> Result<Vec<(K, LockState)>> {
+        let read = |pack: K| {
             async move {
-                let (begun_ms, state) = (now_ms(), self.lock_state(&self.layout.pack(&pack)).await?);
+                let (begun_ms, state) = (now_ms(), self.lock_state(&pack.path(&self.layout)).await?);
                 stored
                     .get(&pack)
                     .inspect(|stat| self.remember_check(&pack, **stat, begun_ms, |one| one.set_lock(state.retention)));

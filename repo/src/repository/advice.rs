@@ -17,4 +17,9 @@ pub trait PruneAdvice: std::fmt::Debug + Send + Sync {
     fn is_foreign(&self, _head: &CompactHead) -> bool {
         false
     }
+
+    /// Whether the report must have the sizes of the expired segments that are still locked, which takes a listing of each.
+    fn wants_locked_sizes(&self) -> bool {
+        true
+    }
 }

@@ -2,13 +2,14 @@
 //!
 //! An entry is found by the pack's id, size and modification time, as the caller has just listed them. A pack that was
 //! truncated, overwritten or repaired therefore has none. An entry cannot show that the bytes of an unchanged pack have
-//! decayed; a verification finds that.
+//! decayed; a verification finds that. The locks of infos and records are kept in the same way, by their paths.
 
 use super::objects::Stat;
 use super::shelf::shows_later_writes;
 use crate::delays::DAY_MS;
 use crate::format::fingerprint::Fingerprint;
-use crate::format::layout::PackId;
+use crate::format::layout::{Layout, PackId};
+use bytes::Bytes;
 use coffer_stdx::simulation::is_planted;
 use coffer_store::lock::{LockMode, Retention};
 use std::collections::BTreeMap;
@@ -17,6 +18,32 @@ use std::collections::BTreeMap;
 const MAX_PACKS: usize = 4_000_000;
 /// An entry is forgotten after so many days without use, which is longer than the interval of a weekly schedule.
 const UNUSED_DAYS: u16 = 8;
+
+/// A pack's id, or the path of another object.
+pub(crate) trait ObjectName: Clone + Ord + Send + Sync {
+    fn key(&self) -> Bytes;
+    fn path(&self, layout: &Layout) -> String;
+}
+
+impl ObjectName for PackId {
+    fn key(&self) -> Bytes {
+        self.encode()
+    }
+
+    fn path(&self, layout: &Layout) -> String {
+        layout.pack(self)
+    }
+}
+
+impl ObjectName for String {
+    fn key(&self) -> Bytes {
+        self.clone().into()
+    }
+
+    fn path(&self, _: &Layout) -> String {
+        self.clone()
+    }
+}
 
 /// The results for one pack.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,9 +69,9 @@ fn hash_of(stat: Stat) -> u64 {
     u128::from_le_bytes(Fingerprint::of(&[], stat.bytes, stat.modified_ms).0) as u64
 }
 
-fn key(repository: u64, pack: &PackId, stat: Stat) -> Fingerprint {
+fn key(repository: u64, pack: &impl ObjectName, stat: Stat) -> Fingerprint {
     let modified_ms = if is_planted("checks-ignore-overwrites") { 0 } else { stat.modified_ms };
-    Fingerprint::of(&[&repository.to_le_bytes()[..], &pack.encode()].concat(), stat.bytes, modified_ms)
+    Fingerprint::of(&[&repository.to_le_bytes()[..], &pack.key()].concat(), stat.bytes, modified_ms)
 }
 
 fn day(now_ms: u64) -> u16 {
@@ -74,7 +101,7 @@ impl Checked {
 }
 
 impl CheckedPacks {
-    pub(super) fn get(&mut self, repository: u64, pack: &PackId, stat: Stat, now_ms: u64) -> Checked {
+    pub(super) fn get(&mut self, repository: u64, pack: &impl ObjectName, stat: Stat, now_ms: u64) -> Checked {
         let Some(found) = self.by_fingerprint.get_mut(&key(repository, pack, stat)) else { return Checked::default() };
         found.used_day = day(now_ms);
         *found
@@ -84,7 +111,7 @@ impl CheckedPacks {
     pub(super) fn update(
         &mut self,
         repository: u64,
-        (pack, stat): (&PackId, Stat),
+        (pack, stat): (&impl ObjectName, Stat),
         begun_ms: u64,
         change: impl FnOnce(&mut Checked),
     ) {

@@ -29,7 +29,7 @@ use crate::format::pack::{self, BlobEntry};
 use crate::format::record::{Link, SegmentHead};
 use crate::format::side;
 use crate::verdict::stored::WrongRows;
-use checked_packs::Checked;
+use checked_packs::{Checked, ObjectName};
 use coffer_stdx::error::{Context, Damaged};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::lock::{LockMode, LockSupport};
@@ -338,13 +338,19 @@ impl Repository {
     }
 
     /// What this process has checked of a pack that was just listed with `stat`.
-    pub(crate) fn checked(&self, pack: &PackId, stat: Stat) -> Checked {
+    pub(crate) fn checked(&self, pack: &impl ObjectName, stat: Stat) -> Checked {
         let Some(cache) = &self.summary_cache else { return Checked::default() };
         cache.checked_packs(|all, repository| all.get(repository, pack, stat, coffer_stdx::time::now_ms()))
     }
 
     /// Records the result of a check that began at `begun_ms`, after the pack was listed with `stat`.
-    pub(crate) fn remember_check(&self, pack: &PackId, stat: Stat, begun_ms: u64, change: impl FnOnce(&mut Checked)) {
+    pub(crate) fn remember_check(
+        &self,
+        pack: &impl ObjectName,
+        stat: Stat,
+        begun_ms: u64,
+        change: impl FnOnce(&mut Checked),
+    ) {
         let Some(cache) = &self.summary_cache else { return };
         cache.checked_packs(|all, repository| all.update(repository, (pack, stat), begun_ms, change));
     }

@@ -27,6 +27,11 @@ pub(crate) struct Stat {
     pub(crate) modified_ms: u64,
 }
 
+impl Stat {
+    /// Takes the place of a listing in the key of something that is remembered without one.
+    pub(crate) const UNLISTED: Stat = Stat { bytes: 0, modified_ms: 1 };
+}
+
 impl From<&ObjectInfo> for Stat {
     fn from(object: &ObjectInfo) -> Stat {
         Stat { bytes: object.bytes, modified_ms: object.modified_ms }

@@ -34,8 +34,6 @@ const MAX_CHUNK_BYTES: usize = 256 << 20;
 const MAX_TABLET_BYTES: usize = 64 << 20;
 /// Stands for the repository in the key of something that is true in all of them.
 const ANYWHERE: u64 = u64::MAX;
-/// Stands for the listing of an entry that belongs to no single object.
-const UNLISTED: Stat = Stat { bytes: 0, modified_ms: 1 };
 /// The same for the records that recent restores have replayed.
 pub(crate) const MAX_REPLAYED_BYTES: usize = 32 << 20;
 /// Approximate memory of a summary, or of one property in it, without strings of unbounded length.
@@ -222,7 +220,7 @@ impl SummaryCache {
     /// this repository.
     pub(crate) fn content(&self, key: Checksum, source: Source) -> Option<Arc<PartSummary>> {
         let repository = if source == Source::Index { ANYWHERE } else { self.repository };
-        self.lock().contents.get((repository, key), UNLISTED, source, now_ms())
+        self.lock().contents.get((repository, key), Stat::UNLISTED, source, now_ms())
     }
 
     /// Like [`SummaryCache::record_part`], for a content whose layers were read at `read_ms`.
@@ -230,7 +228,7 @@ impl SummaryCache {
         let mut entries = self.lock();
         let Some(value) = entries.share(&summary, read_ms) else { return summary };
         for repository in [self.repository, ANYWHERE] {
-            let (value, stat) = (Arc::clone(&value), UNLISTED);
+            let (value, stat) = (Arc::clone(&value), Stat::UNLISTED);
             let slot = Slot { value, bytes: SMALL_BYTES, stat, read_ms: Some(read_ms), used_ms: read_ms };
             entries.contents.put((repository, key), slot);
         }
@@ -243,11 +241,12 @@ impl SummaryCache {
     }
 
     pub(crate) fn tablets(&self, key: Checksum) -> Option<Arc<PartTablets>> {
-        self.lock().tablets.get((ANYWHERE, key), UNLISTED, Source::Index, now_ms())
+        self.lock().tablets.get((ANYWHERE, key), Stat::UNLISTED, Source::Index, now_ms())
     }
 
     pub(crate) fn record_tablets(&self, key: Checksum, value: Arc<PartTablets>) {
-        let slot = Slot { bytes: SMALL_BYTES + value.bytes(), value, stat: UNLISTED, read_ms: None, used_ms: now_ms() };
+        let slot =
+            Slot { bytes: SMALL_BYTES + value.bytes(), value, stat: Stat::UNLISTED, read_ms: None, used_ms: now_ms() };
         self.lock().tablets.put((ANYWHERE, key), slot);
     }
 

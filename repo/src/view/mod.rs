@@ -225,6 +225,22 @@ impl Infos {
         Prior { folder: Some(folder), root, ..Prior::default() }
     }
 
+    /// Those of the listed snapshots `ids` that are under Object Lock. A lock that this process has read is not read again
+    /// until it ends, unless a sample shows that an administrator has lifted some.
+    pub async fn locked(&self, ids: &[SnapshotId]) -> Result<BTreeSet<SnapshotId>> {
+        let (repository, mut paths, mut stored) = (&self.repository, BTreeMap::new(), BTreeMap::new());
+        for (id, (info, stat)) in ids.iter().filter_map(|id| self.objects.get_key_value(id)) {
+            let path = repository.layout.path_of(id, info);
+            stored.insert(path.clone(), *stat);
+            paths.insert(path, id);
+        }
+        if stored.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let locked = repository.locked_among(&stored, repository.store_time(&mut None).await?).boxed().await?;
+        Ok(locked.iter().map(|(path, _)| paths[path].clone()).collect())
+    }
+
     /// The jobs of each listed snapshot, with the time of its commit. Unreadable infos are left out.
     pub(crate) async fn commits(&self) -> Result<Vec<(Arc<[PackPrefix]>, u64)>> {
         let read = |id: SnapshotId| {

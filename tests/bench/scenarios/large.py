@@ -64,7 +64,7 @@ class Measurement:
         self.schedule, self.costs = Schedule(storage, cluster), dict[str, Cost]()
         # How long the last preparation and the last copy took. Both lie between setting verification's share and its start.
         self.preparation_s = self.copy_s = 0.0
-        self.locks = LockingApi(storage.bucket)
+        self.locks, self.lock_hours = LockingApi(storage.bucket), 24 * LOCK_DAYS
         if args.lock:
             storage.server.api = self.locks
         pack_traffic.weigh(storage.server, args.page_delay / max(1, args.delay))
@@ -135,11 +135,16 @@ class Measurement:
             self.table.begin_day()
         self.table.load(1 if name == "one-row" else None)
         self.cluster.wait_for_archive()
+        if self.args.lock:
+            # Coffer reads all locks again once it sees some move back. For the packs in use, a longer period stands in for time.
+            self.lock_hours += 1
+            for repository in ROOTS:
+                self.cluster.sql(f'ALTER REPOSITORY {repository} SET PROPERTIES ("object_lock.retention" = "{self.lock_hours}h")')
         begun = time.monotonic()
         self.schedule.prepare_run(self.preparation_s + self.copy_s)
         self.storage.settle(self.cluster)
         self.preparation_s = time.monotonic() - begun
-        self.locks.shorten_locks(bill.HOUR_S)
+        self.locks.shorten_locks(bill.HOUR_S, ending_within_s=(LOCK_DAYS - 1) * DAY_S)
         if name == "expiry":
             self.locks.shorten_locks(DAY_S - bill.HOUR_S, ending_within_s=DAY_S - bill.HOUR_S)
         if name == "first-run":

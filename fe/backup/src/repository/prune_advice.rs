@@ -20,12 +20,17 @@ pub(crate) struct Advice {
     cluster_id: String,
     /// The promised periods, by schedule id.
     promises: BTreeMap<String, u64>,
-    lingering: BTreeSet<SnapshotId>,
+    /// `None` unless the prune ends a schedule's retention pass.
+    lingering: Option<BTreeSet<SnapshotId>>,
     repository: Arc<RepositoryState>,
 }
 
 impl Advice {
-    pub(crate) fn new(state: &State, repository: Arc<RepositoryState>, lingering: BTreeSet<SnapshotId>) -> Arc<Advice> {
+    pub(crate) fn new(
+        state: &State,
+        repository: Arc<RepositoryState>,
+        lingering: Option<BTreeSet<SnapshotId>>,
+    ) -> Arc<Advice> {
         let promise = |one: &Schedule| Some((one.id.clone(), Dating::by_log(state).with_jumps(promise_ms(one)?)));
         Arc::new(Advice {
             cluster_id: state.cluster_id.clone(),
@@ -44,10 +49,14 @@ impl PruneAdvice for Advice {
     }
 
     fn is_lingering(&self, snapshot: &SnapshotId) -> bool {
-        self.lingering.contains(snapshot)
+        self.lingering.as_ref().is_some_and(|all| all.contains(snapshot))
     }
 
     fn is_foreign(&self, head: &CompactHead) -> bool {
         head.cluster_id != self.cluster_id
+    }
+
+    fn wants_locked_sizes(&self) -> bool {
+        self.lingering.is_none()
     }
 }

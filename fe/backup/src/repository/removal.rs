@@ -128,15 +128,15 @@ pub(crate) async fn expire(
 
 /// Deletes what no snapshot or running job needs, or with `dry_run` only reports it.
 pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
-    prune_with(context, repository, dry_run, BTreeSet::new()).await
+    prune_with(context, repository, dry_run, None).await
 }
 
-/// `lingering` has the snapshots that only an attachment keeps.
+/// A retention pass gives `lingering`, the snapshots that only an attachment keeps. Its report leaves out locked segments.
 pub(crate) async fn prune_with(
     context: &Context,
     repository: &Repository,
     dry_run: bool,
-    lingering: BTreeSet<SnapshotId>,
+    lingering: Option<BTreeSet<SnapshotId>>,
 ) -> Result<PruneReport> {
     check_writable(repository)?;
     let advice = context.meta.view(|state| Advice::new(state, context.state_of(repository.id), lingering));

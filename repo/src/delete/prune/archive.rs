@@ -12,12 +12,12 @@ use crate::format::stray::is_litter;
 use crate::points::{Base, confirmed_expiry};
 use crate::repository::Repository;
 use crate::repository::advice::PruneAdvice;
-use crate::repository::objects::{Packs, concurrently, concurrently_small, unless_transient};
+use crate::repository::objects::{Packs, Stat, concurrently, concurrently_small, unless_transient};
 use crate::verdict::{Depth, Verdict};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -181,6 +181,24 @@ impl Repository {
             outcomes.push((id, verdict.is_ok_and(|verdict| verdict.is_reliable())));
         }
         Ok(outcomes)
+    }
+
+    /// The `expired` segments without those that are still locked, unless the report must have them. With a lock of 30 days,
+    /// an hourly prune meets hundreds.
+    pub(super) async fn unless_locked(
+        &self,
+        segments: &Segments,
+        expired: &[PackPrefix],
+        now_ms: u64,
+    ) -> Result<Vec<PackPrefix>> {
+        if self.object_lock.is_none() || self.prune_advice.as_ref().is_none_or(|advice| advice.wants_locked_sizes()) {
+            return Ok(expired.to_vec());
+        }
+        let last = BTreeMap::from_iter(segments.readable.iter().map(|one| (one.head.id, one.known_last)));
+        let record = |id: &PackPrefix| Some(self.layout.record(*id, *last.get(id)?));
+        let records = expired.iter().filter_map(record).map(|path| (path, Stat::UNLISTED)).collect();
+        let locked = BTreeMap::from_iter(self.locked_among(&records, now_ms).await?);
+        Ok(expired.iter().copied().filter(|id| record(id).is_none_or(|path| !locked.contains_key(&path))).collect())
     }
 
     /// The segments that another cluster may still be writing.

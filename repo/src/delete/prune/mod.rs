@@ -182,7 +182,8 @@ impl Repository {
         }
         let lost_infos = self.confirm_lost_infos(&jobs.lost_infos, &scan, &holds, &mut problems).await?;
         let expired = self.expired_segments(&archive, &scan, &packs, &mut problems).boxed().await?;
-        let (going, segments) = (BTreeSet::from_iter(&expired), archive::batches(&archive, &expired));
+        let segments = archive::batches(&archive, &self.unless_locked(&archive, &expired, now_ms).boxed().await?);
+        let going = BTreeSet::from_iter(&expired);
         let foreign_ends = self.foreign_ends(&archive);
         problems.texts.extend(self.tally_stranded(&archive, &going, &scan, &mut kept).boxed().await?);
         archive.readable.retain(|one| !going.contains(&one.head.id));

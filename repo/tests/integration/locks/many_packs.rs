@@ -279,3 +279,20 @@ async fn a_prune_remembers_locks_and_keeps_a_marker_only_for_jobs_that_no_snapsh
         site.bucket.lift("/packs/");
     }
 }
+
+#[tokio::test]
+async fn the_locks_of_many_snapshots_are_read_once_and_again_when_they_are_lifted() {
+    let site = Site::after_runs(40, 100, Some(PERIOD_MS)).await;
+    let ids = Vec::from_iter((0..40).map(snapshot));
+    let (_, infos) = site.repository.begin_listing().await.unwrap().starting_with("s").await.unwrap();
+    let locked_and_read = async || {
+        site.bucket.take_requests();
+        let locked = infos.locked(&ids).await.unwrap().len();
+        (locked, site.bucket.take_requests().iter().filter(|(_, path)| path.contains("/__info_")).count())
+    };
+    assert_eq!(locked_and_read().await, (40, 40));
+    // An info that was written in the last moment is not remembered yet.
+    assert!(matches!(locked_and_read().await, (40, 16..30)));
+    site.bucket.lift("/__ss_");
+    assert_eq!(locked_and_read().await.0, 0);
+}

@@ -16,6 +16,7 @@ use crate::repository::prune_advice::promise_ms;
 use crate::repository::removal;
 use crate::repository::wrong_rows::Marks;
 use crate::schedule::destination::Destination;
+use crate::schedule::policy::Period;
 use crate::schedule::{statement, timing};
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::schedule::Success;
@@ -52,6 +53,8 @@ pub(crate) struct Evidence<'a> {
     archives: OnceCell<Result<Archives>>,
     doubtful: OnceCell<Result<BTreeSet<PackPrefix>>>,
     checks: OnceCell<Result<QuickChecks>>,
+    /// The snapshots that no rule keeps, and that are still under Object Lock.
+    locked: OnceLock<BTreeSet<SnapshotId>>,
     /// See [`Bases::replaced`].
     replaced: Mutex<BTreeSet<SnapshotId>>,
     /// The first object that could not be read, and for which the plans keep an older snapshot.
@@ -71,6 +74,22 @@ fn time_for(labels: usize) -> Duration {
     TIMEOUT_PER_LABEL * u32::try_from(labels).unwrap_or(u32::MAX)
 }
 
+fn rules_of<'a>(
+    destination: Destination<'a>,
+    newest: &'a Success,
+    policy: &'a [(Period, u64)],
+    tally: &'a Tally,
+) -> Rules<'a> {
+    let schedule = destination.schedule;
+    Rules {
+        newest,
+        policy,
+        zone: timing::zone_of(schedule),
+        tally,
+        keep_after_loss_ms: schedule.spec.keep_after_loss_ms(),
+    }
+}
+
 impl<'a> Evidence<'a> {
     pub(crate) async fn list(context: &Context, destination: Destination<'a>) -> Result<Evidence<'a>> {
         let open = within(REPOSITORY, context.open(destination.repository()?)).await?;
@@ -87,6 +106,7 @@ impl<'a> Evidence<'a> {
             archives: OnceCell::new(),
             doubtful: OnceCell::new(),
             checks: OnceCell::new(),
+            locked: OnceLock::new(),
             replaced: Mutex::default(),
             refusal: OnceLock::new(),
             marks: OnceLock::new(),
@@ -105,12 +125,22 @@ impl<'a> Evidence<'a> {
         let series_of = |one| (one, series::of(one, &self.listed, &points));
         let mut all = Vec::from_iter(self.destination.in_same_repository().into_iter().map(series_of));
         drop(points);
-        let mut planning = Vec::new();
+        let (mut planning, mut unruled) = (Vec::new(), Vec::new());
         for (database, newest) in databases {
             let series =
                 all.iter_mut().map(|(one, by_database)| (*one, by_database.remove(database).unwrap_or_default()));
-            planning.push(self.plan_database(database, newest, series.collect()).boxed());
+            let series = Vec::from_iter(series);
+            for (destination, series) in series.iter().filter(|_| self.open.object_lock().is_some()) {
+                let (policy, tally) = (destination.policy().unwrap_or_default(), Tally::default());
+                let draft = Plan::new(series, rules_of(*destination, newest, &policy, &tally));
+                unruled.extend(draft.expiring().map(|one| one.id.clone()));
+            }
+            planning.push(self.plan_database(database, newest, series).boxed());
         }
+        // A lock of 30 days keeps 700 hourly snapshots, and nothing needs checking for their sake. If the locks cannot be read,
+        // `protected` reports that.
+        let locked = within_more(REPOSITORY, time_for(unruled.len()), self.infos.locked(&unruled).boxed()).await;
+        self.locked.get_or_init(|| locked.unwrap_or_default());
         let mut plans: Vec<Plan> = stream::iter(planning).buffered(PARALLEL).boxed().collect().await;
         match suspects::keep(context, self.destination, &self.open, &self.listed, &mut plans).boxed().await {
             Ok(Suspects { marks, doubt }) => {
@@ -308,16 +338,16 @@ impl<'a> Evidence<'a> {
         self.checks.get().into_iter().flatten().flat_map(QuickChecks::unrecorded).map(entry).collect()
     }
 
+    fn new_plan(&self, series: &[Candidate], rules: Rules<'_>) -> Plan {
+        let mut plan = Plan::new(series, rules);
+        plan.keep_if(&Reason::Locked, |one| self.locked.get().is_some_and(|all| all.contains(&one.id)));
+        plan
+    }
+
     async fn plan_series(&self, destination: Destination<'_>, newest: &Success, series: Vec<Candidate>) -> Plan {
-        let (schedule, policy) = (destination.schedule, destination.policy());
-        let rules = Rules {
-            newest,
-            policy: policy.as_deref().unwrap_or_default(),
-            zone: timing::zone_of(schedule),
-            tally: &Tally::default(),
-            keep_after_loss_ms: schedule.spec.keep_after_loss_ms(),
-        };
-        let mut draft = Plan::new(&series, rules);
+        let (policy, tally) = (destination.policy(), Tally::default());
+        let rules = rules_of(destination, newest, policy.as_deref().unwrap_or_default(), &tally);
+        let mut draft = self.new_plan(&series, rules);
         let newest = series.iter().find(|one| plan::is_of_run(one, newest)).cloned();
         let confirmed = match (&policy, newest) {
             (Err(error), _) => Err(error.clone()),
@@ -341,7 +371,7 @@ impl<'a> Evidence<'a> {
                 let later_runs = series.partition_point(|one| one.sequence > rules.newest.sequence);
                 self.find_rows(&mut series[later_runs..]).await?;
             }
-            let (mut plan, mut bases) = (Plan::new(&series, Rules { tally, ..rules }), Bases::default());
+            let (mut plan, mut bases) = (self.new_plan(&series, Rules { tally, ..rules }), Bases::default());
             let successors = Vec::from_iter(plan.successors().into_iter().cloned());
             if let Some(retention_ms) = promise_ms(self.destination.schedule) {
                 let (destination, open, archives) = (self.destination, &self.open, self.archives().await?);

@@ -158,7 +158,7 @@ async fn range_rows(
     };
     let expiring = BTreeSet::from_iter(plans.iter().flat_map(Plan::expiring).map(|one| one.id.clone()));
     let remover = context.meta.view(|state| context.shared.lease_attempts.remover(state, now_ms()));
-    let open = &evidence.open.clone().with_prune_advice(Advice::new(state, Arc::default(), lingering(plans)));
+    let open = &evidence.open.clone().with_prune_advice(Advice::new(state, Arc::default(), Some(lingering(plans))));
     let expiry = &open.preview_segment_expiry(&remover, &expiring, adjust).await?;
     let mut reading = Vec::new();
     for archive in archives {

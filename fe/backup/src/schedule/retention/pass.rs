@@ -99,7 +99,7 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
         return Ok(());
     }
     // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
-    match removal::prune_with(context, record, false, lingering).await?.problems.first() {
+    match removal::prune_with(context, record, false, Some(lingering)).await?.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
         None => Ok(()),
     }
