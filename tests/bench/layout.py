@@ -10,7 +10,8 @@ from tables import FIGURES, Row, Table
 MINOR = re.compile(
     r"rows (restored.*|checked)|restored commits|snapshots retained|compactions on one backend|first BACKUP, .*"
     r"|repository, packs only|downloaded / copied from peers / reused|fe-\d+|.*, ratio to the rate with neither"
-    r"|.* at [\d,]+ / at [\d,]+"
+    r"|.* at [\d,]+ / at [\d,]+|(run|one-row), (activities|hourly shares verified|in safe|in offsite)|.*, read from manifest parts.*"
+    r"|one-row, (time .*|requests( \(extrapolated\))?|listing pages.*|memory .*)|run, (requests without .*|memory of the leader.*)"
 )
 WARM_UP_TIMES = re.compile(r", which took [\d. ]+ s")
 ROUNDS = re.compile(r" \(median of [\d. ]+\)")
