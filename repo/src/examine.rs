@@ -8,8 +8,10 @@ use crate::read::health::{Health, Wanted};
 use crate::read::part_summaries::IntactLayers;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, Stat, concurrently, unless_transient};
+use crate::repository::pack_listing::Listing;
 use crate::verdict::{Damage, DamageKind, Depth, Folder, Verdict};
-use crate::write::references::{Listing, References};
+use crate::write::references::References;
+use coffer_stdx::simulation::is_planted;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -252,7 +254,9 @@ impl Repository {
             return Ok(Arc::clone(&shared.listing));
         }
         if shared.turns < max_turns {
-            let mut packs = self.packs_of(&missing).await?;
+            let old =
+                if is_planted("checks-take-old-listings") { self.recent_listing(&missing) } else { Listing::default() };
+            let mut packs = self.extend_listing(old, &missing).await?.packs;
             let listing = Arc::make_mut(&mut shared.listing);
             listing.packs.append(&mut packs);
             listing.jobs.extend(missing);

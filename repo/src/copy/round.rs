@@ -11,6 +11,7 @@ use crate::read::health::{Health, Wanted};
 use crate::read::snapshots::without_guards;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently_small, unless_transient};
+use crate::repository::pack_listing::Listing;
 use crate::verdict::{Check, Damage, DamageKind, Depth, is_damage};
 use crate::verify::{PackContents, UsedPacks};
 use crate::write::references::References;
@@ -155,10 +156,13 @@ impl<'a> Round<'a> {
     }
 
     /// Finds the packs to move. Those in `counted` are left out of the entries' sizes, and the others are added to it.
-    /// With `uses_cache`, a pack that this process has compared is only listed, until either side changes.
+    /// With `uses_cache`, a pack that this process has compared is only listed, until either side changes, and the
+    /// source's listing may be the one of the backup's commit.
     pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>, uses_cache: bool) -> Result<()> {
         let (source, target, jobs) = (self.source, self.target, self.references.jobs());
-        let (offered, stored) = futures::try_join!(source.packs_of(&jobs), target.packs_of(&jobs))?;
+        let recent = if uses_cache { source.recent_listing_for(&self.references) } else { Listing::default() };
+        let (Listing { packs: offered, .. }, stored) =
+            futures::try_join!(source.extend_listing(recent, &jobs), target.packs_of(&jobs))?;
         let (bad_here, bad_there) = futures::try_join!(source.damaged_packs(), target.damaged_packs())?;
         let size = |packs: &Packs, pack: &PackId| packs.get(pack).map_or(0, |stat| stat.bytes);
         let mut reused = Vec::new();

@@ -70,6 +70,16 @@ impl PackId {
         PackId { id, is_archived: false }
     }
 
+    /// The id of a snapshot's pack with this prefix and [suffix](PackId::suffix).
+    pub(crate) fn joined(prefix: PackPrefix, suffix: [u8; 8]) -> PackId {
+        PackId::new(std::array::from_fn(|at| if at < 8 { prefix.0[at] } else { suffix[at - 8] }))
+    }
+
+    /// The bytes that tell the packs of one job apart.
+    pub(crate) fn suffix(&self) -> [u8; 8] {
+        std::array::from_fn(|at| self.id[8 + at])
+    }
+
     /// A new id for a pack of the archive's `segment`.
     pub fn archived(segment: PackPrefix, lane: u8) -> PackId {
         PackId { is_archived: true, ..PackId::random(segment, lane) }

@@ -21,6 +21,8 @@ const MAX_LABELS_PER_LISTING: usize = 10_000;
 /// Labels with this many objects each, as those of a large database have, are divided by their objects instead.
 const MANY_OBJECTS: usize = 16;
 const OBJECTS_PER_LISTING: usize = 10_000;
+/// Before the first listing of this many labels, one of them is listed to see how many objects they have.
+const MIN_SAMPLED_LABELS: usize = 100;
 /// On S3, each further listing costs at most one more request.
 const MAX_LISTINGS: usize = 32;
 
@@ -54,8 +56,7 @@ impl Repository {
     pub(super) async fn bulk_listing(&self, labels: &[String], selection: Selection<'_>) -> Result<ByLabel> {
         let scanned = match selection {
             Selection::AllStartingWith(start) if labels.len() >= MIN_LABELS => {
-                let objects = self.summary_cache.as_ref().map_or(0, |cache| cache.object_count(start));
-                let max_labels = match objects / labels.len() {
+                let max_labels = match self.objects_per_label(start, labels).await? {
                     per_label @ MANY_OBJECTS.. => (OBJECTS_PER_LISTING / per_label).max(1),
                     _ => MAX_LABELS_PER_LISTING,
                 };
@@ -77,6 +78,19 @@ impl Repository {
             contents.foreign.iter().all(|entry| self.layout.parse_snapshot_folder(entry.path()).is_none())
         });
         Ok(found)
+    }
+
+    /// An estimate for `labels`, which are all that begin with `start`; 0 if it is not worth a request.
+    async fn objects_per_label(&self, start: &str, labels: &[String]) -> Result<usize> {
+        let cache = self.summary_cache.as_ref();
+        let known = cache.map_or(0, |cache| cache.object_count(start));
+        let are_few =
+            cache.and_then(|cache| cache.object_count_around(start)).is_some_and(|all| all <= OBJECTS_PER_LISTING);
+        if known > 0 || are_few || labels.len() < MIN_SAMPLED_LABELS || self.store.has_folders() {
+            return Ok(known / labels.len());
+        }
+        let folder = self.layout.snapshot_folder(&labels[labels.len() / 2]);
+        Ok(unless_transient(self.small_entries(&folder).await)?.map_or(0, |entries| entries.len()))
     }
 
     /// The folders of the labels that begin with `start`; `None` if one listing of `limit` entries cannot tell.

@@ -12,9 +12,10 @@
 pub(crate) mod advice;
 pub(crate) mod checked_packs;
 pub(crate) mod objects;
-mod pack_listing;
+pub(crate) mod pack_listing;
 pub(crate) mod parts;
 mod put;
+mod recent_packs;
 pub(crate) mod segment_cache;
 pub(crate) mod shelf;
 pub(crate) mod summary_cache;
@@ -75,6 +76,8 @@ pub struct Repository {
     info_is_stored: bool,
     pub(crate) lists_by_folder: bool,
     pub(crate) summary_cache: Option<SummaryCache>,
+    /// See [`Repository::with_listings_since`].
+    pub(crate) listings_since_ms: Option<u64>,
     pub(crate) object_lock: Option<ObjectLock>,
     /// `Some` if `object_lock` was adopted; see [`Repository::lock_refusal`].
     pub(crate) lock_refusal: Option<Arc<std::sync::OnceLock<String>>>,
@@ -204,6 +207,7 @@ impl Repository {
             info_is_stored: false,
             lists_by_folder: false,
             summary_cache: None,
+            listings_since_ms: None,
             object_lock: None,
             lock_refusal: None,
             purges: false,
@@ -335,6 +339,12 @@ impl Repository {
     /// repository that shares the cache needs its own `key`.
     pub fn with_summary_cache(self, cache: &SummaryCache, key: u64) -> Repository {
         Repository { summary_cache: Some(cache.for_repository(key)), ..self }
+    }
+
+    /// Lets a prune through this handle take over the long listings of packs that began at or after `since_ms`, and that the
+    /// [cache](Repository::with_summary_cache) still has. The prune then acts as if it had begun at that time.
+    pub fn with_listings_since(self, since_ms: u64) -> Repository {
+        Repository { listings_since_ms: Some(since_ms), ..self }
     }
 
     /// What this process has checked of a pack that was just listed with `stat`.

@@ -9,6 +9,7 @@ use super::objects::{Packs, Stat, concurrently};
 use crate::format::layout::{PackId, PackPrefix};
 use coffer_stdx::error::Context;
 use coffer_stdx::simulation::is_planted;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
 use coffer_store::{Entry, EntryStream, MAX_BATCH_PATHS};
 use futures::stream::FuturesUnordered;
@@ -22,6 +23,24 @@ const PIECE_PACKS: usize = 5_000;
 /// Dividing takes a listing of the jobs, so it is not done while they have fewer packs on average.
 const MIN_PACKS_PER_JOB: usize = 20;
 const CONCURRENT_PIECES: usize = 32;
+
+/// The stored packs of some jobs.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Listing {
+    pub(crate) jobs: BTreeSet<PackPrefix>,
+    pub(crate) packs: Packs,
+}
+
+impl Listing {
+    /// Removes the jobs of these packs, so that [`Repository::extend_listing`] lists them again.
+    pub(crate) fn forget_jobs_of(&mut self, packs: &BTreeSet<PackId>) {
+        let jobs = &BTreeSet::from_iter(packs.iter().map(PackId::prefix)) & &self.jobs;
+        if !jobs.is_empty() {
+            self.packs.retain(|pack, _| !jobs.contains(&pack.prefix()));
+            self.jobs = &self.jobs - &jobs;
+        }
+    }
+}
 
 /// The packs that one listing covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +83,42 @@ impl Repository {
         Ok(self.packs_up_to(usize::MAX).await?.unwrap_or_default())
     }
 
-    /// The packs that these jobs wrote.
+    /// All packs. Those of the jobs that were listed at or after `since_ms` may come from that listing.
+    pub(crate) async fn all_packs_since(&self, since_ms: u64) -> Result<Packs> {
+        let Some(cache) = &self.summary_cache else { return self.all_packs().await };
+        let mut jobs = cache.recent_packs(|all, repository| all.jobs(repository, since_ms, now_ms()));
+        if jobs.is_empty() {
+            return self.all_packs().await;
+        }
+        jobs.extend(self.jobs_with_packs().await?);
+        Ok(self.extend_listing(self.listing_since(&jobs, since_ms), &jobs).await?.packs)
+    }
+
+    /// What the [recent listings](super::recent_packs) have of these jobs. A pack may have been added or lost since.
+    pub(crate) fn recent_listing(&self, jobs: &BTreeSet<PackPrefix>) -> Listing {
+        self.listing_since(jobs, 0)
+    }
+
+    fn listing_since(&self, jobs: &BTreeSet<PackPrefix>, since_ms: u64) -> Listing {
+        let Some(cache) = &self.summary_cache else { return Listing::default() };
+        let found = cache.recent_packs(|all, repository| all.get(repository, jobs, since_ms, now_ms()));
+        let packs = found.iter().flat_map(|(job, listed)| listed.packs(*job)).collect();
+        Listing { jobs: found.iter().map(|(job, _)| *job).collect(), packs }
+    }
+
+    fn remember_listing(&self, jobs: &BTreeSet<PackPrefix>, packs: &Packs, begun_ms: u64) {
+        let Some(cache) = self.summary_cache.as_ref().filter(|_| !jobs.is_empty()) else { return };
+        cache.recent_packs(|all, repository| all.record(repository, (jobs, packs), begun_ms, now_ms()));
+    }
+
+    /// Adds the packs of those `jobs` that `listing` does not cover yet.
+    pub(crate) async fn extend_listing(&self, mut listing: Listing, jobs: &BTreeSet<PackPrefix>) -> Result<Listing> {
+        listing.packs.append(&mut self.packs_of(&(jobs - &listing.jobs)).await?);
+        listing.jobs.extend(jobs);
+        Ok(listing)
+    }
+
+    /// The packs that these jobs wrote, from a new listing.
     pub(crate) async fn packs_of(&self, jobs: &BTreeSet<PackPrefix>) -> Result<Packs> {
         if jobs.len() > 2
             && !self.lists_by_folder
@@ -74,14 +128,15 @@ impl Repository {
             packs.retain(|pack, _| jobs.contains(&pack.prefix()));
             return Ok(packs);
         }
-        if self.store.has_folders() {
-            return self.packs_in(jobs.iter().map(|job| self.layout.job_packs(job)).collect()).await;
-        }
-        Ok(self
-            .list_pieces(jobs.iter().copied().map(Piece::Job).collect(), usize::MAX)
-            .boxed()
-            .await?
-            .unwrap_or_default())
+        let begun_ms = now_ms();
+        let packs = if self.store.has_folders() {
+            self.packs_in(jobs.iter().map(|job| self.layout.job_packs(job)).collect()).await?
+        } else {
+            let pieces = jobs.iter().copied().map(Piece::Job).collect();
+            self.list_pieces(pieces, usize::MAX).boxed().await?.unwrap_or_default()
+        };
+        self.remember_listing(jobs, &packs, begun_ms);
+        Ok(packs)
     }
 
     pub(crate) async fn packs_in(&self, folders: Vec<String>) -> Result<Packs> {
@@ -93,7 +148,14 @@ impl Repository {
 
     /// All packs; `None` if there are more than `limit`.
     async fn packs_up_to(&self, limit: usize) -> Result<Option<Packs>> {
+        let begun_ms = now_ms();
         let packs = self.list_pieces([Piece::All].into(), limit).boxed().await?;
+        if let Some((cache, packs)) = self.summary_cache.as_ref().zip(packs.as_ref()) {
+            // The jobs that have lost all their packs are covered too.
+            let mut jobs = cache.recent_packs(|all, repository| all.jobs(repository, 0, now_ms()));
+            jobs.extend(packs.keys().map(PackId::prefix));
+            self.remember_listing(&jobs, packs, begun_ms);
+        }
         let count = packs.as_ref().map_or(limit.saturating_add(1), Packs::len);
         self.summary_cache.iter().for_each(|cache| cache.record_pack_count(count));
         Ok(packs)
@@ -167,8 +229,7 @@ impl Repository {
         };
         let mut jobs = jobs.lock().await;
         if jobs.is_none() {
-            let folders = self.folders_in(&self.layout.packs()).await?;
-            *jobs = Some(folders.iter().filter_map(|folder| folder.rsplit('/').next()?.parse().ok()).collect());
+            *jobs = Some(self.jobs_with_packs().await?);
         }
         let within = jobs.iter().flatten().copied().filter(|job| job.to_string().starts_with(start));
         match packs.last().map(|(pack, _)| pack.prefix()) {
@@ -210,6 +271,11 @@ impl Repository {
             of_job += 1;
         }
         Ok((packs, Rest::Nothing))
+    }
+
+    async fn jobs_with_packs(&self) -> Result<BTreeSet<PackPrefix>> {
+        let folders = self.folders_in(&self.layout.packs()).await?;
+        Ok(folders.iter().filter_map(|folder| folder.rsplit('/').next()?.parse().ok()).collect())
     }
 
     async fn folders_in(&self, folder: &str) -> Result<Vec<String>> {

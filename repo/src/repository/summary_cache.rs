@@ -1,11 +1,12 @@
 //! Caches what was read from a repository's immutable objects, so that a repeated listing, choice or prune need not.
 //!
-//! The cache never decides whether something exists. An entry is used only for an object that the storage has just listed
+//! Apart from its [recent listings](super::recent_packs), the cache never decides whether something exists. An entry is used only for an object that the storage has just listed
 //! with the same name, size and modification time, and a failed read removes it. The name contains the hash of the
 //! content, so an entry cannot be wrong; it can only hide that the stored object has decayed.
 
 use super::checked_packs::CheckedPacks;
 use super::objects::Stat;
+use super::recent_packs::RecentPacks;
 use super::segment_cache::KnownSegments;
 use super::shelf::{Key, RECENT_MS, Shared, Shelf, Slot, Source};
 use crate::format::checksum::Checksum;
@@ -55,6 +56,7 @@ const MAX_SCANS: usize = 64;
 pub struct SummaryCache {
     entries: Arc<Mutex<Entries>>,
     checked: Arc<Mutex<CheckedPacks>>,
+    recent: Arc<Mutex<RecentPacks>>,
     repository: u64,
 }
 
@@ -255,6 +257,11 @@ impl SummaryCache {
         look(&mut self.checked.lock().unwrap_or_else(PoisonError::into_inner), self.repository)
     }
 
+    /// The same for the recent listings of packs.
+    pub(super) fn recent_packs<T>(&self, look: impl FnOnce(&mut RecentPacks, u64) -> T) -> T {
+        look(&mut self.recent.lock().unwrap_or_else(PoisonError::into_inner), self.repository)
+    }
+
     /// Forgets what belongs to the repositories whose keys `is_used` rejects.
     pub fn retain_repositories(&self, is_used: impl Fn(u64) -> bool) {
         self.lock().repositories.retain(|key, _| is_used(*key));
@@ -344,6 +351,11 @@ impl SummaryCache {
         self.known(|known| {
             known.scans.iter().filter(|(other, _)| other.starts_with(start)).map(|(_, count)| *count).max().unwrap_or(0)
         })
+    }
+
+    /// The objects that the last listing of these labels, or of more, has found.
+    pub(crate) fn object_count_around(&self, start: &str) -> Option<usize> {
+        self.known(|known| known.scans.iter().rfind(|(other, _)| start.starts_with(*other)).map(|(_, count)| *count))
     }
 
     /// `is_complete` is false if the listing was abandoned.

@@ -7,8 +7,8 @@ use crate::format::part_summary::{AllPacks, Visited};
 use crate::read::health::Health;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently_small, unless_transient};
+use crate::repository::pack_listing::Listing;
 use crate::repository::shelf::Source;
-use crate::write::references::Listing;
 use coffer_stdx::Result;
 use futures::FutureExt;
 use std::collections::BTreeSet;
@@ -54,7 +54,7 @@ impl Repository {
         for part in heads.iter().flat_map(|head| &head.uses) {
             jobs.extend(visited.new_uses(part).map(|one| one.pack.prefix()));
         }
-        let listing = self.extend_listing(Listing::default(), &jobs).await?;
+        let listing = self.extend_listing(self.recent_listing(&jobs), &jobs).await?;
         let unchanged = listing
             .packs
             .iter()

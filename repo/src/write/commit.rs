@@ -11,8 +11,9 @@ use crate::format::tally::Tally;
 use crate::read::snapshots::Folder;
 use crate::repository::Repository;
 use crate::repository::objects::{Packs, concurrently, if_present};
+use crate::repository::pack_listing::Listing;
 use crate::write::base::BaseContents;
-use crate::write::references::{Listing, References, Unusable};
+use crate::write::references::{References, Unusable};
 use crate::write::sharing::Sharing;
 use crate::write::writer::{check_complete, meta_object};
 use crate::{FORMAT_VERSION, LAYERED_VERSION};
@@ -221,7 +222,14 @@ impl Repository {
         let manifests = [&info.manifests[..], &draft.replaced].concat();
         self.check_own_folder(&SnapshotInfo { manifests, ..info.clone() }, &folder).await?;
         let references = guard.and(meta).and(references)?;
-        self.check_references(info, &references, &*unusable?, listing?).await?;
+        let (unusable, mut listing) = (unusable?, listing?);
+        if draft.fresh_bases.is_none() && draft.origin.schedule.is_some() {
+            let mut recent = self.recent_listing_for(&references);
+            recent.packs.retain(|pack, _| !listing.jobs.contains(&pack.prefix()));
+            listing.packs.append(&mut recent.packs);
+            listing.jobs.append(&mut recent.jobs);
+        }
+        self.check_references(info, &references, &unusable, listing).await?;
         if references.jobs().iter().any(|job| *job != own) {
             // A drop on full storage writes no intent. It deletes the base's `__info_` and then reads the manifest parts
             // of unfinished backups, so it has seen ours if the base still exists now.

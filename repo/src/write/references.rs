@@ -8,6 +8,7 @@ use crate::format::part_summary::{PartSummary, Usage};
 use crate::protect::intent::Intent;
 use crate::repository::Repository;
 use crate::repository::objects::Packs;
+use crate::repository::pack_listing::Listing;
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +17,6 @@ use std::sync::Arc;
 pub(crate) struct References {
     pub(crate) packs: BTreeMap<PackId, Usage>,
     pub(crate) totals: Totals,
-}
-
-/// The stored packs of some jobs.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Listing {
-    pub(crate) jobs: BTreeSet<PackPrefix>,
-    pub(crate) packs: Packs,
 }
 
 /// The objects that a new snapshot must not reference, even though they may exist.
@@ -103,10 +97,12 @@ impl Repository {
         Ok(Unusable { deletions, damaged })
     }
 
-    /// Adds the packs of those `jobs` that `listing` does not cover yet.
-    pub(crate) async fn extend_listing(&self, mut listing: Listing, jobs: &BTreeSet<PackPrefix>) -> Result<Listing> {
-        listing.packs.append(&mut self.packs_of(&(jobs - &listing.jobs)).await?);
-        listing.jobs.extend(jobs);
-        Ok(listing)
+    /// What the recent listings have of the jobs of `references`, without the jobs that they show to lack a pack.
+    pub(crate) fn recent_listing_for(&self, references: &References) -> Listing {
+        let mut listing = self.recent_listing(&references.jobs());
+        if !listing.jobs.is_empty() {
+            listing.forget_jobs_of(&references.missing(&listing.packs));
+        }
+        listing
     }
 }

@@ -131,16 +131,28 @@ pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) ->
     prune_with(context, repository, dry_run, None).await
 }
 
-/// A retention pass gives `lingering`, the snapshots that only an attachment keeps. Its report leaves out locked segments.
+/// The retention pass that a prune ends.
+pub(crate) struct Pass {
+    /// The prune takes over what the pass has listed since.
+    pub(crate) begun_ms: u64,
+    /// The snapshots that only an attachment keeps.
+    pub(crate) lingering: BTreeSet<SnapshotId>,
+}
+
+/// After a `pass`, the report leaves out locked segments.
 pub(crate) async fn prune_with(
     context: &Context,
     repository: &Repository,
     dry_run: bool,
-    lingering: Option<BTreeSet<SnapshotId>>,
+    pass: Option<Pass>,
 ) -> Result<PruneReport> {
     check_writable(repository)?;
+    let (begun_ms, lingering) = pass.map(|pass| (pass.begun_ms, pass.lingering)).unzip();
     let advice = context.meta.view(|state| Advice::new(state, context.state_of(repository.id), lingering));
-    let open = within("the repository", context.open(repository)).await?.with_prune_advice(advice);
+    let mut open = within("the repository", context.open(repository)).await?.with_prune_advice(advice);
+    if let Some(begun_ms) = begun_ms {
+        open = open.with_listings_since(begun_ms);
+    }
     let (remover, progress) = (remover(context), context.state_of(repository.id).register_prune());
     let pruning = open.prune_with_progress(&remover, dry_run, &progress);
     let report = within_more("the repository", REMOVE_TIMEOUT, pruning).await;

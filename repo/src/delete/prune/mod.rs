@@ -165,7 +165,10 @@ impl Repository {
         (collector.salvages, collector.clock, collector.progress) = (false, clock, progress.clone());
         progress.begin("listing packs", 0);
         let now_ms = self.store_time(&mut collector.clock).await?;
-        let packs = self.all_packs().await?;
+        let packs = match self.listings_since_ms {
+            Some(since_ms) => self.all_packs_since(since_ms).boxed().await?,
+            None => self.all_packs().await?,
+        };
         // A dry run reads everything, so that it explains what is unreadable now.
         collector.source = if clock.is_some() { Source::Storage } else { Source::Known };
         collector.stored = Some(Arc::new(packs.keys().copied().collect()));

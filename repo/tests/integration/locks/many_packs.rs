@@ -296,3 +296,23 @@ async fn the_locks_of_many_snapshots_are_read_once_and_again_when_they_are_lifte
     site.bucket.lift("/__ss_");
     assert_eq!(locked_and_read().await.0, 0);
 }
+
+#[tokio::test]
+async fn a_prune_takes_over_the_listing_of_its_pass_and_no_earlier_one() {
+    let mut site = Site::after_runs(2, LARGE, None).await;
+    let last_lane = (Request::List, site.path(0, 7).rsplit_once('/').unwrap().0.to_owned());
+    let prune = async |site: &Site, since_ms| {
+        site.bucket.take_requests();
+        let report = site.repository.clone().with_listings_since(since_ms).prune(&Remover::default(), false).await;
+        (report.unwrap().problems.len(), site.bucket.take_requests().contains(&last_lane))
+    };
+    let begun_ms = now_ms();
+    site.back_up().await;
+    site.repository.expire_snapshot(&snapshot(1), &Remover::default(), &|| Ok(())).await.unwrap();
+    assert_eq!(prune(&site, begun_ms).await, (0, false));
+    assert!(site.bucket.stat(&site.path(1, 0)).await.is_err(), "the expired snapshot's pack is still there");
+
+    site.bucket.delete(&site.path(0, LARGE - 1), false).await.unwrap();
+    assert_eq!(site.damage_of(2).await, Some(DamageKind::Missing), "a check lists for itself");
+    assert_eq!(prune(&site, now_ms() + 1).await, (1, true));
+}

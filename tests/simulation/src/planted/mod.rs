@@ -1,7 +1,7 @@
 //! Mistakes that a run can plant in Coffer, to prove that the checks notice them.
 //!
 //! Most are made outside the product: `store` changes what the storage does, and `sql/planted.rs` changes statements and
-//! replies. The last nine are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
+//! replies. The last ten are in Coffer's code, behind `coffer_stdx::simulation::is_planted`.
 
 pub(crate) mod store;
 pub(crate) mod thresholds;
@@ -95,6 +95,8 @@ pub(crate) enum Plant {
     ChecksSkipKnownLayers,
     /// A backup does not extend a lock that an earlier one has set.
     KnownLocksSuffice,
+    /// Retention takes the listing of packs that an earlier run has made.
+    ChecksTakeOldListings,
 }
 
 /// Makes restores by time read all snapshots and segments. That is no fault, but it uses the same hook.
@@ -137,6 +139,7 @@ impl Plant {
             | Plant::SuccessorUnchecked
             | Plant::ChecksIgnoreOverwrites
             | Plant::ChecksSkipKnownLayers
+            | Plant::ChecksTakeOldListings
             | Plant::ExpiryIgnoresResults => "retention",
             Plant::AsOfEndsShort => "archive",
             Plant::CopyOmitsChanges | Plant::ReadOnlyForgetsDamage => "damage",

@@ -24,6 +24,7 @@ pub(crate) fn lower(seed: u64, may_share_metas: bool) -> &'static [&'static str]
         ("pack-small-layers", variant != 3),
         (SMALL_PACKS, variant == 0),
         ("divide-small-listings", variant != 2),
+        ("share-small-listings", true),
         ("consult-small-baselines", true),
         ("sample-one-lock", true),
     ];

@@ -66,7 +66,7 @@ pub(crate) async fn run(context: &Context, id: &String, role: Role) -> Result<bo
 }
 
 async fn pass(context: &Context, destination: Destination<'_>, report: &mut Report) -> Result<()> {
-    let record = destination.repository()?;
+    let (record, begun_ms) = (destination.repository()?, now_ms());
     let registration = context.state_of(record.id).register_expiry(&destination.schedule.id);
     let newest = destination.newest().into_iter().map(|(_, backup)| &backup.label).collect();
     damage::recheck_packs(context, record, &newest).boxed().await?;
@@ -99,7 +99,11 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
         return Ok(());
     }
     // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
-    match removal::prune_with(context, record, false, Some(lingering)).await?.problems.first() {
+    match removal::prune_with(context, record, false, Some(removal::Pass { begun_ms, lingering }))
+        .await?
+        .problems
+        .first()
+    {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
         None => Ok(()),
     }
