@@ -179,7 +179,7 @@ class Measurement:
         add(f"{name}, listing pages", cost.pages)
         add(ONE_ROW.replace("one-row", name), cost.others)
         add(f"{name}, read from manifest parts and layers", cost.manifest_mib, " MiB", 1)
-        add(f"{name}, memory of the leader", cost.leader_mib, " MiB")
+        add(f"{name}, memory of the leader", cost.leader_mib, " MiB", 0, MAX_LEADER_MIB)
 
     def summarize(self) -> None:
         if hourly := self.costs.get("run"):
@@ -187,9 +187,6 @@ class Measurement:
             if daily := self.costs.get("expiry"):
                 dollars += max(0, daily.dollars - hourly.dollars) * bill.DAYS
             self.figures.add(f"month, dollars for the runs{'' if daily else ' without the daily expiry'}", dollars, "", 2, MAX_DOLLARS)
-        if self.costs:
-            peak_mib = max(cost.leader_mib for cost in self.costs.values())
-            self.figures.add("runs, peak memory of the leader", peak_mib, " MiB", 0, MAX_LEADER_MIB)
 
     def health(self) -> None:
         with self.storage.phase(self.cluster, "health") as counts:
