@@ -194,7 +194,11 @@ impl Uploader<'_> {
     async fn batch(&self, number: usize, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<StoredPack>)> {
         let from = &sources;
         let sizes = PackSizes::new(from.iter().map(|source| source::new_size(&source.record).bytes).sum());
-        let planned = source::packs(from, sizes.target(self.target));
+        let mut planned = source::packs(from, sizes.target(self.target));
+        // An interrupted pack is sent again in full, so the largest should not share a limited rate with the others.
+        if self.is_rate_limited {
+            planned.reverse();
+        }
         // A single pack is either in the finished manifest part, or lost.
         if planned.len() > 1 {
             let (records, result, target) =

@@ -74,7 +74,9 @@ def under_faults(cluster: Cluster, job: Job, size: int, rate: int) -> int:
         return sum(cluster.broker_metric(job.metric).values())
 
     def has_reached(wanted: int) -> bool:
-        require(not has_ended(cluster, job), "the job is slower than half its rate limit; lower --rate")
+        if has_ended(cluster, job):
+            status = cluster.sql(job.show)[-1]["Status"]
+            require(False, f"job {VICTIMS.index(victim) + 1} ended too early, with {status}. After a timeout, lower --rate")
         return counted() >= wanted
 
     moved, timeout_s = -counted(), size // rate // TIMEOUTS_FOR_ALL
