@@ -181,10 +181,14 @@ impl Report {
         let levels = Vec::from_iter(databases.iter().filter_map(Database::level));
         let level = levels.iter().copied().fold(worst(&problems), Level::max);
         let (total, count) = (levels.len(), |wanted| levels.iter().filter(|level| **level == wanted).count());
+        let moved = databases.iter().filter(|one| one.verdict == "MOVED").count();
         let verdict = match (count(Level::Problem), count(Level::Warning)) {
             (bad @ 1.., _) => format!("No. At risk: {bad} of {total} database(s)."),
             (_, doubtful @ 1..) => format!("In doubt: {doubtful} of {total} database(s)."),
             _ if level > Level::Ok => "Something needs attention.".to_owned(),
+            _ if total == 0 && moved > 0 => {
+                format!("{moved} database(s) have moved; ask the cluster that has them now.")
+            }
             _ if total == 0 => "There are no tables to back up in this cluster.".to_owned(),
             _ => format!("Yes. {total} database(s) have a current backup with no known damage."),
         };

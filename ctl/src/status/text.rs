@@ -108,7 +108,7 @@ fn database(one: &Database) -> Vec<String> {
     };
     let absent = |is_expected: bool| if is_expected { "unknown" } else { "-" };
     let loss = match one.loss_seconds {
-        _ if one.verdict == "EMPTY" => "-".to_owned(),
+        _ if one.level().is_none() => "-".to_owned(),
         Some(0) if one.archive_repository.is_some() && !one.leaves_rows_out => "nothing".to_owned(),
         Some(seconds) => span(seconds) + if one.leaves_rows_out { " +" } else { "" },
         None => if one.last_backup.is_none() { "everything" } else { "unknown" }.to_owned(),
@@ -148,6 +148,13 @@ fn job(one: &Job) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::sql::Row;
+
+    #[test]
+    fn a_cluster_whose_databases_have_moved_says_so_and_would_lose_nothing() {
+        let rows = ["MOVED", "EMPTY"].map(|verdict| Row::of(&[("DbName", "d"), ("Verdict", verdict)]));
+        let text = render(&Report::new(&rows, &[], &[], Vec::new()), false, false);
+        assert!(text.contains("1 database(s) have moved") && !text.contains("everything"), "{text}");
+    }
 
     #[test]
     fn a_thousand_databases_fit_one_screen_and_problems_come_first() {
