@@ -5,7 +5,7 @@ use super::database;
 use super::plan::{Request, merge_entries};
 use super::side::Cluster;
 use crate::sql::Row;
-use coffer_stdx::Result;
+use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::{BTreeSet, HashSet};
 
@@ -35,6 +35,7 @@ async fn list(command: &Command<'_>, request: &Request, carried: &CopiedExtras) 
     let mut kinds = vec![
         ("accounts", accounts),
         ("tables", tables(source, request).await),
+        ("views", failing_views(target, &request.database).await),
         ("database properties", properties(source, target, &request.database).await),
         ("backup schedules", schedules(source, &request.database).await),
         ("repositories", repositories(source, target, request).await),
@@ -95,6 +96,19 @@ async fn tables(source: &mut Cluster, request: &Request) -> Result<Vec<String>> 
         "tables and views not named in --tables",
         names.filter(|name| !request.tables.iter().any(|one| one == name)),
     ))
+}
+
+async fn failing_views(target: &mut Cluster, database: &str) -> Result<Vec<String>> {
+    let (rows, mut failing) = (target.query(&format!("SHOW FULL TABLES FROM `{database}`")).await?, Vec::new());
+    let views = rows.iter().filter(|row| row.get("Table_type") == "VIEW");
+    for view in views.filter_map(|row| row.cells().first()?.1.as_deref()) {
+        match target.query(&format!("SELECT 1 FROM `{database}`.`{}` LIMIT 0", view.replace('`', "``"))).await {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::Conflict => failing.push(view),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(entry("what these views read, so that they fail on the target", failing.into_iter()))
 }
 
 async fn properties(source: &mut Cluster, target: &mut Cluster, name: &str) -> Result<Vec<String>> {

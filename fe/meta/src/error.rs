@@ -93,6 +93,23 @@ pub fn read_only_database(name: &str) -> Error {
     .numbered(number::READ_ONLY_DATABASE)
 }
 
+/// A write to a database that has been cut over to the cluster `target`.
+pub(crate) fn moved_database(name: &str, target: &str) -> Error {
+    Error::conflict(format!(
+        "Database '{name}' is read-only, because it has moved: it was cut over to {target}. Write to that cluster instead"
+    ))
+    .numbered(number::READ_ONLY_DATABASE)
+}
+
+/// A write during the write pause of a cutover to the cluster `target`.
+pub(crate) fn moving_database(name: &str, target: &str) -> Error {
+    Error::conflict(format!(
+        "Database '{name}' is read-only, because it is being cut over to {target}. Retry there, or here if the cutover \
+         rolls back"
+    ))
+    .numbered(number::READ_ONLY_DATABASE)
+}
+
 /// A write to a database with `standby` set.
 pub fn standby_database(name: &str) -> Error {
     Error::conflict(format!(

@@ -72,7 +72,7 @@ impl State {
     pub fn check_writable(&self, db: DbId) -> Result<()> {
         self.check_not_attached(db)?;
         match self.databases.get(&db).filter(|_| self.rules >= feature_version::STANDBY) {
-            Some(database) if database.is_read_only() => Err(error::read_only_database(&database.name)),
+            Some(database) if database.is_read_only() => Err(database.read_only_error()),
             Some(database) if database.is_standby() => Err(error::standby_database(&database.name)),
             _ => Ok(()),
         }

@@ -1,9 +1,9 @@
 //! Chooses the databases of a live migration, and starts on none unless all can be moved.
 
 use super::link::Link;
-use super::marks::{self, Claim, MIGRATION, MOVED_TO, Phase, Role};
+use super::marks::{self, Claim, Phase, Role};
 use crate::migrate::command::{Command, Planned, in_parallel};
-use crate::migrate::database::{STANDBY, get, is_on};
+use crate::migrate::database::{STANDBY, is_on};
 use crate::migrate::side::{denied_to_invalid, random_id};
 use crate::screen;
 use coffer_stdx::{Error, Result};
@@ -44,16 +44,16 @@ impl<'a> Admission<'a> {
     }
 }
 
-async fn reason_to_skip(link: &mut Link) -> Result<Option<&'static str>> {
+async fn reason_to_skip(link: &mut Link) -> Result<Option<String>> {
     let source = link.source.properties(&link.request.database).await?;
     if is_on(&source, STANDBY) {
-        return Ok(Some("is itself a standby"));
+        return Ok(Some("is itself a standby".to_owned()));
     }
     if marks::phase(&source).0 != Phase::Committed {
         return Ok(None);
     }
     let target = link.target.properties(&link.request.database).await?;
-    Ok((get(&target, MIGRATION) != get(&source, MOVED_TO)).then_some("was cut over to another cluster"))
+    Ok(marks::moved_elsewhere(&source, &target).map(|address| format!("was cut over to another cluster, at {address}")))
 }
 
 pub(super) async fn plan(command: &Command<'_>, links: &mut [&mut Link]) -> Result<Vec<Planned>> {

@@ -68,6 +68,7 @@ impl Link {
         } else if is_on(&there, STANDBY) && is_followed(&there) && marks::was_rolled_back(&here, &there) {
             plan.objections.push(rollback_message(request));
         }
+        plan.objections.extend(marks::moved_elsewhere(&here, &there).map(|address| moved_message(request, address)));
         if self.claim.role == Role::Cutover && is_on(&here, STANDBY) {
             plan.objections.push("the source is itself a standby; open it first".to_owned());
         }
@@ -116,6 +117,14 @@ impl Link {
         self.is_prepared = true;
         Ok(())
     }
+}
+
+pub(super) fn moved_message(Request { database, from, .. }: &Request, address: &str) -> String {
+    format!(
+        "{database} at {from} has moved: it was cut over to {address}, which has the loads since then. The target is \
+         unchanged. To follow the new source, start this command again with --from {address}; if the target is a standby, \
+         first run there: ALTER DATABASE `{database}` SET PROPERTIES (\"{SOURCE}\" = \"\")"
+    )
 }
 
 pub(super) fn rollback_message(Request { database, from, .. }: &Request) -> String {

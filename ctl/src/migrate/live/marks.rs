@@ -50,6 +50,19 @@ pub(super) fn standby_key(target: &Properties) -> String {
     format!("{STANDBY_PREFIX}{}", get(target, MIGRATION))
 }
 
+/// The addresses of the standbys that have finished a pass from `source`.
+pub(super) fn standbys(source: &Properties) -> impl Iterator<Item = &str> {
+    let marks = source.iter().filter(|(key, _)| key.starts_with(STANDBY_PREFIX));
+    marks.filter_map(|(_, value)| Some(value.split_once(' ')?.1))
+}
+
+/// The cluster that takes the writes, if `source` was cut over to another one than `target`.
+pub(super) fn moved_elsewhere<'a>(source: &'a Properties, target: &Properties) -> Option<&'a str> {
+    let has_moved = phase(source).0 == Phase::Committed && get(source, MOVED_TO) != get(target, MIGRATION);
+    // Release 0.3.0 records no address.
+    has_moved.then(|| source.get(MOVED_ADDRESS).map_or("an unknown address", String::as_str))
+}
+
 /// Whether the source was rolled back to before the last snapshot sent to the standby.
 pub(super) fn was_rolled_back(source: &Properties, target: &Properties) -> bool {
     let number = |text: &str| text.parse::<u64>().unwrap_or(0);

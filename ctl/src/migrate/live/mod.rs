@@ -10,6 +10,7 @@ mod display;
 mod follow;
 mod labels;
 mod link;
+mod lost_source;
 mod marks;
 mod pass;
 mod periodic;

@@ -1,7 +1,7 @@
 //! One pass: an incremental backup of the source, and a restore that makes the standby equal to it.
 
 use super::labels;
-use super::link::{Link, alter, rollback_message};
+use super::link::{Link, alter, moved_message, rollback_message};
 use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, POSITION, SOURCE};
 use crate::client;
 use crate::migrate::accounts;
@@ -76,6 +76,7 @@ impl Link {
     }
 
     /// Fails if the source was recreated or rolled back: it must not overwrite the standby, which may be the only copy.
+    /// Also fails if it has moved: a pass would give the standby a recent recovery point without the recent loads.
     async fn check_source(&mut self, standby: &Properties) -> Result<Properties> {
         let Request { database, from, .. } = &self.request;
         if self.source.identity(database).await? != get(standby, SOURCE) {
@@ -87,6 +88,8 @@ impl Link {
         let source = self.source.properties(database).await?;
         if marks::was_rolled_back(&source, standby) {
             Err(Error::invalid(rollback_message(&self.request)))
+        } else if let Some(address) = marks::moved_elsewhere(&source, standby) {
+            Err(Error::invalid(moved_message(&self.request, address)))
         } else {
             Ok(source)
         }

@@ -1,27 +1,36 @@
 //! `--promote`: makes a standby writable after its source is lost, and reports its recovery point.
 
-use super::link::{alter, inspect};
-use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, MIGRATION, MOVED_TO, Phase, Role};
+use super::link::alter;
+use super::lost_source::{self, PATIENCE, Reply};
+use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, Phase, Role};
 use super::recovery_point::RecoveryPoint;
 use crate::cli::MigrateArgs;
 use crate::migrate::command::{check_name, in_parallel};
-use crate::migrate::database::{Properties, READ_ONLY, STANDBY, get, is_on};
+use crate::migrate::database::{Properties, READ_ONLY, STANDBY, is_on};
 use crate::migrate::report;
 use crate::migrate::side::{Cluster, denied_to_invalid, random_id};
 use crate::screen;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// Time allowed for a running restore to finish and improve the recovery point. It is bounded because the repository
 /// may have been lost with the source.
 const RESTORE_GRACE: Duration = Duration::from_secs(30);
 /// Exit code of `--all-databases` if some standbys have nothing to open.
 const EXIT_SOME_LEFT: u8 = 3;
+
+/// The cluster that `--from` names.
+struct Source {
+    cluster: Cluster,
+    /// Decided once, so that many databases wait only once for a silent cluster.
+    is_lost: OnceCell<Result<bool>>,
+}
 
 pub(in crate::migrate) async fn run(
     args: &MigrateArgs,
@@ -47,8 +56,9 @@ pub(in crate::migrate) async fn run(
     if names.is_empty() {
         return Err(Error::invalid("there is nothing to promote: the target has no standby; check --to"));
     }
+    let source = source.map(|cluster| Source { cluster, is_lost: OnceCell::new() });
     let each = |dry_run| {
-        let work = names.iter().map(|name| promote(name, source.clone(), target.clone(), dry_run).boxed());
+        let work = names.iter().map(|name| promote(name, source.as_ref(), target.clone(), dry_run).boxed());
         in_parallel(args, work.collect()).map(Result::<(Vec<_>, Vec<_>)>::from_iter)
     };
     // None is opened if the checks refuse one.
@@ -75,7 +85,7 @@ pub(in crate::migrate) async fn run(
 }
 
 /// Returns the database's part of the report.
-async fn promote(name: &str, source: Option<Cluster>, mut target: Cluster, dry_run: bool) -> Result<(Value, String)> {
+async fn promote(name: &str, source: Option<&Source>, mut target: Cluster, dry_run: bool) -> Result<(Value, String)> {
     let standby = target.properties(name).await.map_err(denied_to_invalid)?;
     let is_standby = is_on(&standby, STANDBY);
     if !is_standby && !marks::is_opened(&standby) {
@@ -83,8 +93,8 @@ async fn promote(name: &str, source: Option<Cluster>, mut target: Cluster, dry_r
     }
     let mut point = recovery_point(&standby, name)?;
     if is_standby {
-        if let Some(mut source) = source {
-            check_source(&mut source, name, &standby, dry_run).await?;
+        if let Some(source) = source {
+            check_source(source, name, &standby, dry_run).await?;
         }
         if !dry_run {
             open(&mut target, name, &standby).await?;
@@ -112,32 +122,59 @@ fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
     })
 }
 
+impl Source {
+    /// `None` if the cluster counts as lost.
+    async fn properties(&self, name: &str) -> Result<Option<Properties>> {
+        let question = || {
+            let mut cluster = self.cluster.clone();
+            async move { cluster.properties(name).await }.boxed()
+        };
+        let refused = |why: String| {
+            Error::invalid(format!(
+                "cannot promote {name}: the source may still take writes, because {why}. Run this again, or omit --from if \
+                 the source is beyond repair"
+            ))
+        };
+        let with_error = |error: Error| refused(format!("it answers with an error ({})", error.message()));
+        let decide = || async {
+            match lost_source::ask(question).await {
+                Reply::Answer(_) => Ok(false),
+                Reply::Refusal(error) => Err(with_error(error)),
+                Reply::Silence(reason) => {
+                    screen::stderr_line(&format!("the source counts as lost after {} s: {reason}", PATIENCE.as_secs()));
+                    Ok(true)
+                }
+            }
+        };
+        if self.is_lost.get_or_init(decide).await.clone()? {
+            return Ok(None);
+        }
+        match question().await {
+            Ok(properties) => Ok(Some(properties)),
+            Err(error) => Err(refused(format!("it has answered just now, and then failed ({})", error.message()))),
+        }
+    }
+}
+
 /// Fails if the source is reachable and either accepts writes or was cut over to another cluster. Unless `dry_run`,
 /// aborts a paused cutover and leaves the source read-only, so that a rollback cannot make it writable again.
-async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
-    let properties = match inspect(source, name).await {
-        Ok(properties) => properties,
-        Err(error) if error.kind() == ErrorKind::Denied => return Err(denied_to_invalid(error)),
-        Err(error) => {
-            screen::stderr_line(&format!("the source counts as lost: {error}"));
-            return Ok(());
-        }
-    };
+async fn check_source(source: &Source, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
+    let Some(properties) = source.properties(name).await? else { return Ok(()) };
     if !is_on(&properties, READ_ONLY) {
         return Err(Error::invalid(format!(
             "cannot promote {name}: the source answers and is not read-only. Use --cutover, which loses nothing; or omit \
              --from if the source is beyond repair"
         )));
     }
-    if marks::phase(&properties).0 == Phase::Committed && get(&properties, MOVED_TO) != get(standby, MIGRATION) {
+    if let Some(address) = marks::moved_elsewhere(&properties, standby) {
         return Err(Error::invalid(format!(
-            "cannot promote {name}: the source was cut over to another cluster, which takes the writes now. If that cluster \
-             is lost too, omit --from"
+            "cannot promote {name}: the source was cut over to another cluster, at {address}, which takes the writes now. If \
+             that cluster is lost too, omit --from"
         )));
     }
     if marks::phase(&properties).0 == Phase::Paused && !dry_run {
         let keep_read_only = Change::new(&properties, &[CUTOVER], &[(CUTOVER, &Phase::Aborted.mark(&random_id()))]);
-        alter(source, name, &keep_read_only).await?;
+        alter(&mut source.cluster.clone(), name, &keep_read_only).await?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::catalog::recycle_bin::Dropped;
 use crate::command::write::Write;
 use crate::command::{Command, NewRestore, UndoChange};
 use crate::definition::Definition;
-use crate::error::{self, Error, Result};
+use crate::error::{Error, Result};
 use crate::state::State;
 use coffer_proto::ids::DbId;
 
@@ -42,7 +42,7 @@ fn check_restore(state: &State, new: &NewRestore) -> Result<()> {
 
 fn check_owner(database: &Database, owner: &str) -> Result<()> {
     if database.is_read_only() {
-        return Err(error::read_only_database(&database.name));
+        return Err(database.read_only_error());
     }
     if database.is_standby() && database.properties.get(STANDBY_OWNER).is_some_and(|current| current == owner) {
         return Ok(());

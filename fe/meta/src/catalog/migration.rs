@@ -1,10 +1,11 @@
 //! What a cluster records about the migrations from and to it.
 
 use crate::catalog::backup_history::BackupHistory;
-use crate::catalog::database::{self, MOVED_TO, READ_ONLY, STANDBY, is_on};
+use crate::catalog::database::{self, Database, MOVED_TO, READ_ONLY, STANDBY, is_on};
 use crate::catalog::job::{BackupJob, RestoreJob};
 use crate::catalog::map::Map;
 use crate::catalog::table::Partition;
+use crate::error::{self, Error};
 use coffer_proto::ids::{DbId, JobId, PartitionId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +85,17 @@ pub fn recovered_role(stored: &Properties) -> Properties {
         Some(Role::Standby(source)) => [on(STANDBY), (SOURCE_ADDRESS.to_owned(), source.to_owned())].into(),
         Some(Role::Moving(_) | Role::Moved(_)) => cutover_marks(stored).chain([on(READ_ONLY)]).collect(),
         None => Properties::new(),
+    }
+}
+
+impl Database {
+    /// The error for a write while the database is read-only.
+    pub(crate) fn read_only_error(&self) -> Error {
+        match Role::in_cutover(&self.properties) {
+            Some(Role::Moved(target)) => error::moved_database(&self.name, target),
+            Some(Role::Moving(target)) => error::moving_database(&self.name, target),
+            Some(Role::Standby(_)) | None => error::read_only_database(&self.name),
+        }
     }
 }
 

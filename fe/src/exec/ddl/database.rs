@@ -8,9 +8,10 @@ use crate::exec::session::Session;
 use crate::load::label;
 use coffer_fe_backup::attachment;
 use coffer_fe_backup::schedule::renames;
-use coffer_fe_meta::catalog::database::{PAUSE_PARTITION_DROPS, READ_ONLY, STANDBY};
+use coffer_fe_meta::catalog::database::{Database, PAUSE_PARTITION_DROPS, READ_ONLY, STANDBY};
 use coffer_fe_meta::catalog::history::HISTORY_RETENTION;
 use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::catalog::migration::Role;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::{DatabaseChange, Definition};
 use coffer_fe_meta::error::{self, Error, ErrorKind, Result, number};
@@ -107,8 +108,29 @@ async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
 pub(in crate::exec) async fn set_database(context: &Context, name: &str, properties: &Properties) -> Result<Answer> {
     let properties = checked(properties)?;
     let db = context.meta.view(|state| state.database(name).map(|database| database.id))?;
-    context.meta.propose(Command::Define(Definition::SetDatabase { db, properties })).await?;
-    Ok(Answer::ok())
+    alter(context, db, Definition::SetDatabase { db, properties }).await
+}
+
+/// Changes the properties of `db`, and warns if that opens it while another cluster may take its writes.
+async fn alter(context: &Context, db: DbId, change: Definition) -> Result<Answer> {
+    let warning = context.meta.view(|state| second_writer(state.databases.get(&db)?));
+    context.meta.propose(Command::Define(change)).await?;
+    let is_open = context.meta.view(|state| state.check_writable(db).is_ok());
+    Ok(Answer::Done(Done { warnings: Vec::from_iter(warning.filter(|_| is_open)), ..Done::default() }))
+}
+
+fn second_writer(database: &Database) -> Option<String> {
+    let (was, other) = match Role::of(&database.properties)? {
+        Role::Moved(target) => ("was cut over to", target),
+        Role::Moving(target) => ("was being cut over to", target),
+        Role::Standby(source) => ("was a standby of", source),
+        _ => return None,
+    };
+    let name = &database.name;
+    Some(format!(
+        "database '{name}' {was} {other}. If it takes writes there, both clusters now do, and their rows will differ. To \
+         prevent that, run on one of them: ALTER DATABASE `{name}` SET PROPERTIES ('{READ_ONLY}' = 'true')"
+    ))
 }
 
 /// ALTER DATABASE ... IF PROPERTIES, and ADD LOAD LABELS.
@@ -133,8 +155,7 @@ pub(in crate::exec) async fn alter_database_if(
         }
     };
     let db = context.meta.view(|state| state.database(name).map(|database| database.id))?;
-    context.meta.propose(Command::Define(Definition::AlterDatabaseIf { db, expected, change })).await?;
-    Ok(Answer::ok())
+    alter(context, db, Definition::AlterDatabaseIf { db, expected, change }).await
 }
 
 /// Validates a database's properties. Lowercases those that have an effect, so that every spelling works.

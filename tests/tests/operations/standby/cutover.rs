@@ -182,8 +182,19 @@ async fn a_target_with_the_same_versions_and_other_rows_is_not_opened() -> Outco
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> Outcome {
     let pair = Pair::local().await?;
-    pair.run(&["--cutover"], 0).await?;
-    let mut target = pair.target.sql();
+    let (mut source, mut target, address) = (pair.source.sql(), pair.target.sql(), &pair.target.frontend().mysql);
+    for statement in [
+        "CREATE DATABASE stays",
+        "CREATE VIEW stays.one AS SELECT 1 AS n",
+        "CREATE VIEW shop.across AS SELECT n FROM stays.one",
+        "ALTER DATABASE shop SET PROPERTIES ('cofferctl.standby.m' = '2020-01-01-00-00-00 far:9030')",
+    ] {
+        source.run(statement).await?;
+    }
+    let said = pair.run(&["--cutover"], 0).await?;
+    assert!(said.contains("the standby at far:9030") && said.contains("fail on the target: across"), "{said}");
+    let refusal = source.error("DELETE FROM shop.sales WHERE id = 1").await?.to_string();
+    assert!(refusal.contains(&format!("it was cut over to {address}")), "{refusal}");
 
     // Simulate the target's state after a later cutover to a third cluster.
     target.run("ALTER DATABASE shop SET PROPERTIES (\"read_only\" = \"true\")").await?;
@@ -195,6 +206,22 @@ async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> 
     let said = pair.run(&["--promote"], 2).await?;
     assert!(said.contains("cut over to another cluster"), "{said}");
     assert!(pair.run(&["--cutover"], 1).await?.contains("cut over to another target"));
+    assert!(pair.run(&["--follow"], 2).await?.contains(&format!("with --from {address}")));
     assert_eq!(writable(&pair).await?, [false, false]);
+
+    // A follower that is already running notices too.
+    source.run("ALTER DATABASE shop SET PROPERTIES ('read_only' = 'false')").await?;
+    let warnings = source.table("SHOW WARNINGS").await?.concat().join(" ");
+    assert!(warnings.contains(&format!("was cut over to {address}")), "{warnings}");
+    let _follower = pair.follow(&[])?;
+    pair.next_pass().await?;
+    let moved = "'read_only' = 'true', 'cofferctl.moved_to' = 'third', 'cofferctl.moved_address' = 'new:9030'";
+    source.run(&format!("ALTER DATABASE shop SET PROPERTIES ({moved})")).await?;
+    eventually("a pass fails", TIMEOUT, || async {
+        let status = pair.file("status.json")?;
+        ensure!(status["state"] == "failed" && status.to_string().contains("cut over to new:9030"), "{status}");
+        Ok(())
+    })
+    .await?;
     Ok(())
 }

@@ -72,7 +72,7 @@ async fn after_a_promotion_the_rows_that_the_standby_missed_can_be_sent_again_or
     load_row(&pair.source, ONLY_ON_OLD).await?;
     let before_the_loss = fingerprint(&mut pair.source.sql(), "shop.sales").await?;
     pair.source.frontend().kill();
-    pair.run(&["--promote"], 0).await?;
+    pair.promote(&[]).await?;
     pair.source.frontend().start()?;
     pair.source.until_alive().await?;
     assert!(is_writable(&pair.source).await?, "only step 1 fences the old primary");

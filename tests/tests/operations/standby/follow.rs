@@ -170,9 +170,9 @@ async fn promotion_opens_the_standby_with_exactly_the_loads_of_its_recovery_poin
     target.run("CANCEL RESTORE FROM shop").await?;
     std::fs::remove_file(hold)?;
 
-    assert!(pair.run(&["--promote", "--dry-run"], 0).await?.contains("would be opened"));
+    assert!(pair.promote(&["--dry-run"]).await?.contains("would be opened"));
     assert!(!is_writable(&pair.target).await?);
-    assert!(pair.run(&["--promote"], 0).await?.contains("Recovery point: 20"));
+    assert!(pair.promote(&[]).await?.contains("Recovery point: 20"));
     let finished =
         target.query("SHOW RESTORE FROM shop").await?.into_iter().rfind(|job| job.get("State") == "FINISHED");
     assert_eq!(pair.file("report.json")?["recovery_point"]["snapshot"], finished.context("no restore")?.get("Label"));

@@ -49,7 +49,8 @@ async fn a_cluster_is_copied_once_unless_one_database_is_in_the_way() -> Outcome
     }
     target.run("DROP VIEW shop.sales").await?;
     pair.source.sql().run("CREATE BACKUP SCHEDULE s FOR DATABASE shop TO r EVERY 1 WEEK").await?;
-    let said = pair.run(&[ALL], 0).await?;
+    let said = pair.run(&[ALL, "--parallel", "1"], 0).await?;
+    assert!(!said.contains("does not exist") && !said.contains("fail on the target"), "{said}");
     assert!(said.contains("ALL EQUAL: 3 of 3 databases") && said.contains("DROP BACKUP SCHEDULE"), "{said}");
     assert_eq!(target.scalar("SELECT n FROM analytics.total").await?, FIRST_ROWS.to_string());
     assert_eq!(pair.file("status.json")?["databases"]["vacant"]["state"], "compared");
@@ -110,7 +111,8 @@ async fn all_standbys_are_promoted() -> Outcome {
     pair.source.frontend().kill();
     pair.target.sql().run("CREATE DATABASE unfilled").await?;
     pair.target.sql().run("ALTER DATABASE unfilled SET PROPERTIES ('standby' = 'true')").await?;
-    assert!(pair.run(&[ALL, "--promote"], 3).await?.contains("cannot promote unfilled"));
+    let said = pair.run(&[ALL, "--promote"], 3).await?;
+    assert!(said.contains("cannot promote unfilled") && said.matches("counts as lost").count() == 1, "{said}");
     assert_eq!(writable(&pair.target).await?, 4);
     Ok(())
 }

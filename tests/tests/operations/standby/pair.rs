@@ -91,6 +91,16 @@ impl Pair {
         wait_for_exit(self.spawn(options)?, code).await
     }
 
+    /// Promotes `shop` without naming the source, and so without waiting for it.
+    pub(super) async fn promote(&self, options: &[&str]) -> anyhow::Result<String> {
+        let mut command = Command::new(program("cofferctl")?);
+        command
+            .args(["migrate", "--to", &self.target.frontend().mysql, "--database", "shop", "--promote"])
+            .args(options);
+        command.current_dir(self.dir.path()).kill_on_drop(true).stdout(Stdio::piped()).stderr(Stdio::piped());
+        wait_for_exit(command.spawn()?, 0).await
+    }
+
     pub(super) fn spawn(&self, options: &[&str]) -> anyhow::Result<Child> {
         Ok(self.command(options)?.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
     }

@@ -11,9 +11,10 @@ use super::admission::{self, Admission};
 use super::link::Link;
 use super::marks::{self, Phase};
 use crate::migrate::board::Board;
-use crate::migrate::command::{Command, check_name};
+use crate::migrate::command::{Command, check_name, in_parallel};
 use crate::migrate::database::{STANDBY, get, is_on};
 use crate::migrate::left_behind::{self, CopiedExtras};
+use crate::migrate::plan::{Request, merge_entries};
 use crate::migrate::protection::Protection;
 use crate::migrate::report::EXIT_SOURCE_CHANGED;
 use crate::migrate::side::denied_to_invalid;
@@ -74,7 +75,8 @@ async fn conclude(command: &Command<'_>, driver: &mut Driver<'_>) -> Result<Exit
         let stale = stale_standbys(command)
             .await
             .unwrap_or_else(|error| vec![format!("other standbys could not be checked: {error}")]);
-        all.left_behind = [missed, admission.skipped.clone(), stale, objects].concat();
+        let orphaned = orphaned_standbys(command, &requests).await;
+        all.left_behind = [missed, admission.skipped.clone(), stale, orphaned, objects].concat();
         all.protection = Some(Protection::of(command, &requests).await);
     }
     let (json, text) = all.render(command.args.has_many())?;
@@ -84,6 +86,24 @@ async fn conclude(command: &Command<'_>, driver: &mut Driver<'_>) -> Result<Exit
         screen::stderr_line(&format!("warning: {error}"));
     }
     Ok(code)
+}
+
+/// Describes the standbys in other clusters, which still follow the source.
+async fn orphaned_standbys(command: &Command<'_>, requests: &[&Request]) -> Vec<String> {
+    let describe = |address| {
+        let target = command.target.address();
+        format!("the standby at {address}, whose passes fail from now on; have it follow {target} instead")
+    };
+    let of = |request: &Request| {
+        let (mut source, name) = (command.source.clone(), request.database.clone());
+        async move { source.properties(&name).await }.boxed()
+    };
+    let found = in_parallel(command.args, requests.iter().copied().map(of).collect()).await;
+    let lists = Vec::from_iter(found.iter().map(|source| match source {
+        Ok(source) => Vec::from_iter(marks::standbys(source).map(describe)),
+        Err(error) => vec![format!("the standbys of the source could not be checked: {error}")],
+    }));
+    merge_entries(requests.iter().zip(&lists).map(|(request, entries)| (request.database.as_str(), &entries[..])))
 }
 
 /// With `--all-databases`, describes the standbys of databases that the source no longer has.

@@ -83,7 +83,7 @@ impl Loaded<'_> {
         let Loaded { request, open, info, saved, role, contents, past, mut selected, selected_views, mut listing } =
             self;
         let RestoreRequest { repository, snapshot, target, objects, options, mut warnings, is_recovery, .. } = request;
-        let label = snapshot.label();
+        let (label, is_migration) = (snapshot.label(), role.contains_key(migration::FOR_MIGRATION));
         let mut catalog = context.meta.view(State::clone);
         let target = if is_recovery { target.refreshed(&catalog) } else { target };
         let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
@@ -122,7 +122,8 @@ impl Loaded<'_> {
             let space = space(context, &catalog, places);
             fit::spread(&mut targets, &groups, sizes, |source| donors.held(source, &reported), &space);
         }
-        let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery };
+        let wanted =
+            Wanted { from: &info.database, tables: &selected, views: &selected_views, is_recovery, is_migration };
         let Planned { mut targets, mut views, mut after } =
             planned(&catalog, replaced, &wanted, targets, &options, &mut warnings)?;
         warnings.extend(InPlace::of(&catalog, database, &info, &options).warning(&selected, &targets));
@@ -339,6 +340,7 @@ struct Wanted<'a> {
     tables: &'a [Selected],
     views: &'a [SelectedView],
     is_recovery: bool,
+    is_migration: bool,
 }
 
 fn planned(
@@ -392,6 +394,10 @@ fn view_warnings(
     after: &RestoreOptions,
 ) -> Vec<String> {
     let stays = |db: &str, name: &str| {
+        // A migration may bring the other database later, and tries the views when it has brought all.
+        if wanted.is_migration && db != database.name {
+            return true;
+        }
         let found = state.find_database(db);
         let table = found.and_then(|database| database.table(name)).map(|table| table.id);
         let id = table.or_else(|| found?.view(name).map(|view| view.id));
@@ -412,7 +418,7 @@ mod tests {
     fn a_cluster_recovery_leaves_alone_a_database_that_has_gained_a_table() {
         let options = properties::read(&BTreeMap::new(), 86_400).unwrap();
         let is_planned = |tables, is_recovery| {
-            let wanted = Wanted { from: "d", tables: &[], views: &[], is_recovery };
+            let wanted = Wanted { from: "d", tables: &[], views: &[], is_recovery, is_migration: false };
             planned(&State::default(), &database(tables), &wanted, Vec::new(), &options, &mut Vec::new()).is_ok()
         };
         assert!(is_planned(Vec::new(), true) && is_planned(vec![table("t", &["t"])], false));
