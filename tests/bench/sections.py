@@ -44,5 +44,6 @@ ALL = [
     Section("native", f"{NATIVE} space speed files --tls --mib 256 --snapshots 10 --rounds 5 --files 100000"),
     Section("fleet-site-b", "tests/bench/fleet aged --site B --phases status restore-one restore-all --sources safe"),
     Section("fleet-site-c", "tests/bench/fleet aged --site C --lock --scale 100 10 --phases run one-row restore-one --sources safe"),
+    Section("fleet-site-c-pass", "tests/bench/fleet aged --site C --scale 100 --phases verification"),
     Section("resume", "tests/bench/recovery resume"),
 ]
