@@ -116,6 +116,11 @@ impl Model {
         self.filled_ms.is_some_and(|filled_ms| self.storms.may_linger(filled_ms, since_ms))
     }
 
+    /// Whether the cluster's last metadata import was before `at_ms`.
+    pub(crate) fn had_imported(&self, cluster: &str, at_ms: u64) -> bool {
+        self.imported_ms.get(cluster).is_some_and(|ms| *ms <= at_ms)
+    }
+
     /// A cluster goes back to its export: open changes may be kept, and policies that were replaced since apply again.
     pub(crate) fn lose_metadata(&mut self, cluster: &'static str, exported_ms: u64, now_ms: u64) {
         self.storms.interrupt(now_ms);

@@ -128,6 +128,12 @@ impl Operator<'_> {
                 "damaged" => (Check::Alarm, model.may_have_damage()),
                 "shrunk" => (Check::Alarm, model.may_have_lost_rows(data["label"].as_str().unwrap_or_default())),
                 "stalled" => (Check::Alarm, model.storms.disturbed(0, latest_ms) || model.may_have_damage()),
+                // Retention may have expired all the backups that the imported metadata knows.
+                "overdue"
+                    if text.contains("recent backups are gone") && model.had_imported(self.cluster.name, latest_ms) =>
+                {
+                    (Check::Alarm, true)
+                }
                 "overdue" => (Check::Alarm, self.may_have_been_overdue(&model, latest_ms)),
                 _ => continue,
             };
