@@ -156,14 +156,23 @@ impl<'a> Round<'a> {
     }
 
     /// Finds the packs to move. Those in `counted` are left out of the entries' sizes, and the others are added to it.
-    /// With `uses_cache`, a pack that this process has compared is only listed, until either side changes, and the
-    /// source's listing may be the one of the backup's commit.
+    /// With `uses_cache`, a pack that this process has compared is only listed, until either side changes. If that holds
+    /// for all of a job's packs, the source's listing of that job may be the one of the backup's commit.
     pub(super) async fn compare(&mut self, counted: &mut BTreeSet<PackId>, uses_cache: bool) -> Result<()> {
         let (source, target, jobs) = (self.source, self.target, self.references.jobs());
         let recent = if uses_cache { source.recent_listing_for(&self.references) } else { Listing::default() };
-        let (Listing { packs: offered, .. }, stored) =
-            futures::try_join!(source.extend_listing(recent, &jobs), target.packs_of(&jobs))?;
+        let reused_jobs = recent.jobs.clone();
+        let (mut listing, stored) = futures::try_join!(source.extend_listing(recent, &jobs), target.packs_of(&jobs))?;
         let (bad_here, bad_there) = futures::try_join!(source.damaged_packs(), target.damaged_packs())?;
+        // A pack that is read needs its present size, and a repair may have changed that.
+        let is_read = |pack: &&PackId| {
+            let stats = listing.packs.get(pack).zip(stored.get(pack));
+            let is_equal = stats.is_some_and(|(here, there)| target.checked(*pack, *there).equals(*here));
+            !is_equal || bad_here.contains(pack) || bad_there.contains(pack)
+        };
+        let unlisted = self.references.packs.keys().filter(|pack| reused_jobs.contains(&pack.prefix()));
+        listing.forget_jobs_of(&unlisted.filter(is_read).copied().collect());
+        let offered = source.extend_listing(listing, &jobs).await?.packs;
         let size = |packs: &Packs, pack: &PackId| packs.get(pack).map_or(0, |stat| stat.bytes);
         let mut reused = Vec::new();
         for (pack, usage) in &self.references.packs {

@@ -1,6 +1,6 @@
 //! The latest long listings of packs, by job, so that the steps of a run need not repeat them. Pure.
 //!
-//! A step says how old a listing it accepts. Commits and the checks of retention accept none, and list for themselves.
+//! A step says how old a listing it accepts. Commits, verification and the checks of retention accept none.
 
 use super::objects::{Packs, Stat};
 use crate::format::layout::{PackId, PackPrefix};
@@ -73,7 +73,7 @@ impl RecentPacks {
         if packs.len() < min_packs || kept + packs.len() > MAX_PACKS {
             return;
         }
-        for job in jobs {
+        for job in jobs.iter().filter(|job| packs.range(job.pack_ids()).next().is_some()) {
             let own = packs.range(job.pack_ids()).map(|(pack, stat)| (pack.suffix(), *stat));
             self.jobs.entry((repository, *job)).or_insert_with(|| Listed { begun_ms, packs: own.collect() });
         }
@@ -122,6 +122,9 @@ mod tests {
         all.record(1, (&jobs, &earlier), 1_000, 4_000);
         assert!(found(&mut all, 1, job, 0, 4_000) == Some(later));
         all.record(1, (&jobs, &packs(job, 1)), 5_000, 5_000);
+        assert_eq!(found(&mut all, 1, job, 0, 5_000), None);
+        // A job without packs takes no memory.
+        all.record(1, (&jobs, &packs(PackPrefix::random(), MIN_PACKS)), 5_000, 5_000);
         assert_eq!(found(&mut all, 1, job, 0, 5_000), None);
     }
 }

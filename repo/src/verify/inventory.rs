@@ -196,9 +196,6 @@ impl Repository {
         self.check_metas(&mut heads).await?;
         let mut references = References::new(request.selection, from);
         self.references(&mut heads, &mut references, &mut tracker).await?;
-        // That listing may be older than a copy or a repair.
-        let is_unlisted = |pack: &&PackId| listing.jobs.contains(&pack.prefix()) && !listing.packs.contains_key(pack);
-        listing.forget_jobs_of(&references.packs.keys().filter(is_unlisted).copied().collect());
         references.stored =
             self.extend_listing(listing, &references.packs.keys().map(PackId::prefix).collect()).await?.packs;
         let mut inventory = Inventory { baseline, ..self.describe(&heads, strays, &request.scope).await? };

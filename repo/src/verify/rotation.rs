@@ -54,7 +54,7 @@ impl Repository {
         for part in heads.iter().flat_map(|head| &head.uses) {
             jobs.extend(visited.new_uses(part).map(|one| one.pack.prefix()));
         }
-        let listing = self.extend_listing(self.recent_listing(&jobs), &jobs).await?;
+        let listing = self.extend_listing(Listing::default(), &jobs).await?;
         let unchanged = listing
             .packs
             .iter()

@@ -1,10 +1,11 @@
 //! A run in a database with thousands of packs asks the storage about few of them, and still finds what has changed.
 
 use super::bucket::{Bucket, HOUR_MS, Request};
-use crate::verify::fixture::id;
+use crate::verify::fixture::{everything, id};
 use coffer_repo::copy::{Copier, Leases, LocalMover};
 use coffer_repo::pack::{self, BlobEntry};
 use coffer_repo::verdict::{DamageKind, Depth, Verdict};
+use coffer_repo::verify::{self, Selection, Stamp};
 use coffer_repo::{
     Checksum, Draft, FileRecord, ManifestWriter, ObjectLock, Origin, PackId, Remover, Repository, RowsetRecord,
     Sharing, SnapshotId, SnapshotInfo, SnapshotMeta, SummaryCache, TabletRecord,
@@ -315,4 +316,33 @@ async fn a_prune_takes_over_the_listing_of_its_pass_and_no_earlier_one() {
     site.bucket.delete(&site.path(0, LARGE - 1), false).await.unwrap();
     assert_eq!(site.damage_of(2).await, Some(DamageKind::Missing), "a check lists for itself");
     assert_eq!(prune(&site, now_ms() + 1).await, (1, true));
+}
+
+#[tokio::test]
+async fn a_scheduled_verification_finds_a_pack_that_was_lost_after_the_last_listing() {
+    let site = Site::after_runs(2, LARGE, None).await;
+    let damaged_in_turn = async |checked_ms| {
+        let request = verify::Request { selection: Selection::Range { first: 0, last: 0 }, ..everything() };
+        let open = &site.repository;
+        let mut inventory = open.inventory_of_turn(&request, 0, None).await.unwrap();
+        let packs = Vec::from_iter(inventory.packs.drain(..).map(|pack| pack.contents));
+        let suspects = open.check_packs(packs, verify::Depth::Full, &|_| ()).await.unwrap().into_iter().collect();
+        let stamp = Some(Stamp { checked_ms, verified: None });
+        open.conclude(&inventory, suspects, open, stamp).await.unwrap().damaged_objects
+    };
+    assert_eq!(damaged_in_turn(10).await, 0);
+    // Only the older snapshot uses this pack.
+    site.bucket.delete(&site.path(0, 0), false).await.unwrap();
+    assert_eq!(damaged_in_turn(20).await, 1);
+}
+
+#[tokio::test]
+async fn a_scheduled_copy_takes_a_pack_whose_size_a_repair_has_changed_since_the_last_listing() {
+    let (source, target) = (Site::after_runs(2, LARGE, None).await, Site::after_runs(0, LARGE, None).await);
+    let (tablet, spare) = (LARGE - 1, BlobEntry { offset: 24, ..blob(LARGE) });
+    let blobs = [tablet.to_le_bytes(), LARGE.to_le_bytes()].concat();
+    let longer = [&pack::header()[..], &blobs, &pack::trailer(&[blob(tablet), spare], 32)].concat();
+    source.put(&source.path(0, tablet), longer.clone()).await;
+    source.copy_to(&target).await;
+    assert_eq!(target.bucket.stat(&target.path(0, tablet)).await.unwrap().bytes, longer.len() as u64);
 }
