@@ -21,9 +21,26 @@ pub(super) struct CopiedExtras {
 
 /// Lists what was not copied, one line per kind of object. A failed query becomes a line, not a failed migration.
 pub(super) async fn of_all(command: &Command<'_>, requests: &[&Request], carried: &CopiedExtras) -> Vec<String> {
+    [without_views(command, requests, carried).await, views(command, requests).await].concat()
+}
+
+pub(super) async fn without_views(command: &Command<'_>, requests: &[&Request], carried: &CopiedExtras) -> Vec<String> {
     let work = requests.iter().map(|request| list(command, request, carried).boxed()).collect();
-    let lists = in_parallel(command.args, work).await;
-    merge_entries(requests.iter().zip(&lists).map(|(request, entries)| (request.database.as_str(), &entries[..])))
+    merged(requests, &in_parallel(command.args, work).await)
+}
+
+/// Lists the views that fail on the target.
+pub(super) async fn views(command: &Command<'_>, requests: &[&Request]) -> Vec<String> {
+    let of = |request: &Request| {
+        let (mut target, name) = (command.target.clone(), request.database.clone());
+        let unchecked = |error| vec![format!("views could not be checked: {error}")];
+        async move { failing_views(&mut target, &name).await.unwrap_or_else(unchecked) }.boxed()
+    };
+    merged(requests, &in_parallel(command.args, requests.iter().copied().map(of).collect()).await)
+}
+
+fn merged(requests: &[&Request], lists: &[Vec<String>]) -> Vec<String> {
+    merge_entries(requests.iter().zip(lists).map(|(request, entries)| (request.database.as_str(), &entries[..])))
 }
 
 async fn list(command: &Command<'_>, request: &Request, carried: &CopiedExtras) -> Vec<String> {
@@ -35,7 +52,6 @@ async fn list(command: &Command<'_>, request: &Request, carried: &CopiedExtras) 
     let mut kinds = vec![
         ("accounts", accounts),
         ("tables", tables(source, request).await),
-        ("views", failing_views(target, &request.database).await),
         ("database properties", properties(source, target, &request.database).await),
         ("backup schedules", schedules(source, &request.database).await),
         ("repositories", repositories(source, target, request).await),
@@ -108,7 +124,10 @@ async fn failing_views(target: &mut Cluster, database: &str) -> Result<Vec<Strin
             Err(error) => return Err(error),
         }
     }
-    Ok(entry("what these views read, so that they fail on the target", failing.into_iter()))
+    Ok(entry(
+        "tables of other databases; until those are migrated too, these views fail on the target",
+        failing.into_iter(),
+    ))
 }
 
 async fn properties(source: &mut Cluster, target: &mut Cluster, name: &str) -> Result<Vec<String>> {

@@ -18,12 +18,15 @@ pub(super) struct Admission<'a> {
     seen: BTreeSet<String>,
     /// Why `--all-databases` has left out some databases.
     pub(super) skipped: Vec<String>,
+    /// The standbys whose source has moved elsewhere. Their passes fail, and do not stop those of the others.
+    pub(super) orphans: BTreeSet<String>,
 }
 
 impl<'a> Admission<'a> {
     pub(super) fn new(command: &'a Command<'a>) -> Admission<'a> {
         let role = if command.args.cutover { Role::Cutover } else { Role::Follower };
-        Admission { command, role, run: random_id(), seen: BTreeSet::new(), skipped: Vec::new() }
+        let (seen, skipped, orphans) = Default::default();
+        Admission { command, role, run: random_id(), seen, skipped, orphans }
     }
 
     /// The databases that no earlier call has returned.
@@ -32,7 +35,7 @@ impl<'a> Admission<'a> {
         let mut skipped = Vec::new();
         for name in &names {
             let mut link = Link::new(self.command, name, Claim::new(self.role, self.run.clone()));
-            match if self.command.args.is_for_all() { reason_to_skip(&mut link).await? } else { None } {
+            match if self.command.args.is_for_all() { self.reason_to_skip(&mut link).await? } else { None } {
                 Some(reason) => skipped.push(format!("database {name}, which {reason}")),
                 None => links.push(link),
             }
@@ -42,18 +45,24 @@ impl<'a> Admission<'a> {
         self.seen.extend(names);
         Ok(links)
     }
-}
 
-async fn reason_to_skip(link: &mut Link) -> Result<Option<String>> {
-    let source = link.source.properties(&link.request.database).await?;
-    if is_on(&source, STANDBY) {
-        return Ok(Some("is itself a standby".to_owned()));
+    async fn reason_to_skip(&mut self, link: &mut Link) -> Result<Option<String>> {
+        let name = &link.request.database;
+        let source = link.source.properties(name).await?;
+        if is_on(&source, STANDBY) {
+            return Ok(Some("is itself a standby".to_owned()));
+        }
+        if marks::phase(&source).0 != Phase::Committed {
+            return Ok(None);
+        }
+        let target = link.target.properties(name).await?;
+        let Some(address) = marks::moved_elsewhere(&source, &target) else { return Ok(None) };
+        if self.role == Role::Follower && is_on(&target, STANDBY) {
+            self.orphans.insert(name.clone());
+            return Ok(None);
+        }
+        Ok(Some(format!("was cut over to another cluster, at {address}")))
     }
-    if marks::phase(&source).0 != Phase::Committed {
-        return Ok(None);
-    }
-    let target = link.target.properties(&link.request.database).await?;
-    Ok(marks::moved_elsewhere(&source, &target).map(|address| format!("was cut over to another cluster, at {address}")))
 }
 
 pub(super) async fn plan(command: &Command<'_>, links: &mut [&mut Link]) -> Result<Vec<Planned>> {

@@ -112,6 +112,10 @@ impl<'a> Display<'a> {
         self.databases().get(name).map_or(0, |one| one.passes)
     }
 
+    pub(super) fn have_all_passed(&self) -> bool {
+        self.databases().values().all(|one| one.passes > 0)
+    }
+
     pub(super) fn remove(&self, name: &str, reason: Obstacle) {
         self.databases().remove(name);
         if self.command.args.has_many() {

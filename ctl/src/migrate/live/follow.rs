@@ -11,6 +11,7 @@ use super::pass::Pass;
 use super::periodic::Periodic;
 use crate::migrate::command::Command;
 use crate::migrate::left_behind::{self, CopiedExtras};
+use crate::migrate::plan::Request;
 use crate::migrate::side::denied_to_invalid;
 use crate::{interrupt, screen};
 use coffer_stdx::{ErrorKind, Result, fsx};
@@ -37,7 +38,8 @@ pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, all: Ve
         }
     }
     if !links.is_empty() {
-        admission::prepare(command, links.iter_mut().collect()).await?;
+        let starting = links.iter_mut().filter(|link| !admission.orphans.contains(&link.request.database));
+        admission::prepare(command, starting.collect()).await?;
         fsx::create_dir(command.dir)?;
         let follower = Follower {
             command,
@@ -46,6 +48,7 @@ pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, all: Ve
             sweeper: Sweeper::default(),
             accounts: Periodic::new(if args.has_many() { args.interval } else { Duration::ZERO }),
             left_behind: Mutex::default(),
+            untried_views: Mutex::default(),
         };
         match interrupt::run_until_signal(follower.follow_all(admission, links).map(Ok)).await {
             Err(error) if error.kind() == ErrorKind::Cancelled => {
@@ -75,6 +78,8 @@ struct Follower<'a> {
     accounts: Periodic,
     /// The entries that have been printed.
     left_behind: Mutex<BTreeSet<String>>,
+    /// The databases whose views wait for the first passes of the others, which they may read.
+    untried_views: Mutex<Vec<Request>>,
 }
 
 impl Follower<'_> {
@@ -180,7 +185,13 @@ impl Follower<'_> {
     }
 
     async fn print_left_behind(&self, link: &Link, extras: CopiedExtras) {
-        let mut entries = left_behind::of_all(self.command, &[&link.request], &extras).await;
+        let mut entries = left_behind::without_views(self.command, &[&link.request], &extras).await;
+        let mut untried = self.untried_views.lock().await;
+        untried.push(link.request.clone());
+        if self.display.have_all_passed() {
+            entries.extend(left_behind::views(self.command, &Vec::from_iter(&*untried)).await);
+            untried.clear();
+        }
         let mut printed = self.left_behind.lock().await;
         entries.retain(|entry| printed.insert(entry.clone()));
         left_behind::lines(&entries).iter().for_each(|line| screen::stderr_line(line));

@@ -11,7 +11,7 @@ use coffer_fe_backup::schedule::renames;
 use coffer_fe_meta::catalog::database::{Database, PAUSE_PARTITION_DROPS, READ_ONLY, STANDBY};
 use coffer_fe_meta::catalog::history::HISTORY_RETENTION;
 use coffer_fe_meta::catalog::job::JobError;
-use coffer_fe_meta::catalog::migration::Role;
+use coffer_fe_meta::catalog::migration::{self, Role};
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::definition::{DatabaseChange, Definition};
 use coffer_fe_meta::error::{self, Error, ErrorKind, Result, number};
@@ -21,6 +21,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_raft::preparatory;
 use coffer_fe_schema::properties;
 use coffer_fe_sql::ast::Properties;
+use coffer_mysql::{quote, quote_identifier};
 use coffer_proto::ids::DbId;
 use coffer_stdx::time::now_ms;
 
@@ -64,7 +65,7 @@ pub async fn execute_drop_database(
         done.warnings.extend(attachment::detach(&context.backup(), db).await?);
     } else {
         // Check this first, so that a drop that would be refused does not cancel a running restore.
-        context.meta.view(|state| state.check_writable(db))?;
+        context.meta.view(|state| check_droppable(state, db))?;
         let command = if force {
             done.warnings.extend(end_job(context, db).await?);
             Command::DropDatabase { db }
@@ -78,6 +79,18 @@ pub async fn execute_drop_database(
         session.database = None;
     }
     Ok(Answer::Done(done))
+}
+
+/// The usual error for a moved database sends the statement to the cluster that has the live rows.
+fn check_droppable(state: &State, db: DbId) -> Result<()> {
+    let found = state.databases.get(&db).map(|database| (&database.name, Role::of(&database.properties)));
+    let Some((name, Some(Role::Moved(target)))) = found else { return state.check_writable(db) };
+    Err(Error::conflict(format!(
+        "Database '{name}' is read-only, because it has moved: it was cut over to {target}. To drop the old copy in this \
+         cluster, first run here: ALTER DATABASE {} SET PROPERTIES ('{READ_ONLY}' = 'false')",
+        quote_identifier(name)
+    ))
+    .numbered(number::READ_ONLY_DATABASE))
 }
 
 /// Ends the running job of a database that is dropped with FORCE. A restore is cancelled with a warning. A backup may
@@ -120,16 +133,25 @@ async fn alter(context: &Context, db: DbId, change: Definition) -> Result<Answer
 }
 
 fn second_writer(database: &Database) -> Option<String> {
-    let (was, other) = match Role::of(&database.properties)? {
+    let role = Role::of(&database.properties)?;
+    let (was, other) = match role {
         Role::Moved(target) => ("was cut over to", target),
         Role::Moving(target) => ("was being cut over to", target),
         Role::Standby(source) => ("was a standby of", source),
         _ => return None,
     };
-    let name = &database.name;
+    // Opening a source removes the record of its cutover, without which its standbys would take it for current.
+    let closed = match role {
+        Role::Standby(_) => [(READ_ONLY.to_owned(), true.to_string())].into(),
+        _ => migration::recovered_role(&migration::stored(&database.properties)),
+    };
+    let pairs = Vec::from_iter(closed.iter().map(|(key, value)| format!("{} = {}", quote(key), quote(value))));
     Some(format!(
-        "database '{name}' {was} {other}. If it takes writes there, both clusters now do, and their rows will differ. To \
-         prevent that, run on one of them: ALTER DATABASE `{name}` SET PROPERTIES ('{READ_ONLY}' = 'true')"
+        "database '{}' {was} {other}. If that cluster takes writes, both now do, and their rows will differ. To close this \
+         one again, run here: ALTER DATABASE {} SET PROPERTIES ({})",
+        database.name,
+        quote_identifier(&database.name),
+        pairs.join(", ")
     ))
 }
 

@@ -195,6 +195,8 @@ async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> 
     assert!(said.contains("the standby at far:9030") && said.contains("fail on the target: across"), "{said}");
     let refusal = source.error("DELETE FROM shop.sales WHERE id = 1").await?.to_string();
     assert!(refusal.contains(&format!("it was cut over to {address}")), "{refusal}");
+    let refusal = source.error("DROP DATABASE shop").await?.to_string();
+    assert!(refusal.contains("To drop the old copy in this cluster"), "{refusal}");
 
     // Simulate the target's state after a later cutover to a third cluster.
     target.run("ALTER DATABASE shop SET PROPERTIES (\"read_only\" = \"true\")").await?;
@@ -213,15 +215,26 @@ async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> 
     source.run("ALTER DATABASE shop SET PROPERTIES ('read_only' = 'false')").await?;
     let warnings = source.table("SHOW WARNINGS").await?.concat().join(" ");
     assert!(warnings.contains(&format!("was cut over to {address}")), "{warnings}");
-    let _follower = pair.follow(&[])?;
+    let follower = pair.follow(&[])?;
     pair.next_pass().await?;
-    let moved = "'read_only' = 'true', 'cofferctl.moved_to' = 'third', 'cofferctl.moved_address' = 'new:9030'";
-    source.run(&format!("ALTER DATABASE shop SET PROPERTIES ({moved})")).await?;
-    eventually("a pass fails", TIMEOUT, || async {
-        let status = pair.file("status.json")?;
-        ensure!(status["state"] == "failed" && status.to_string().contains("cut over to new:9030"), "{status}");
+    source.run(warnings.split_once("run here: ").context("no advice")?.1).await?;
+    let fails = |pointer: &'static str| {
+        eventually("a pass fails", TIMEOUT, || async {
+            let status = pair.file("status.json")?;
+            ensure!(status.pointer(pointer).is_some_and(|state| state == "failed"), "{status}");
+            ensure!(status.to_string().contains(&format!("cut over to {address}")), "{status}");
+            Ok(())
+        })
+    };
+    fails("/state").await?;
+
+    // One that is started for all databases follows the others, and does not hide this one.
+    drop(follower);
+    let _follower = pair.follow(&["--all-databases"])?;
+    fails("/databases/shop/state").await?;
+    eventually("the other database has a standby", TIMEOUT, || async {
+        ensure!(pair.file("status.json")?["databases"]["stays"]["state"] == "passed");
         Ok(())
     })
-    .await?;
-    Ok(())
+    .await
 }

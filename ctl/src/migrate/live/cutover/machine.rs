@@ -206,7 +206,10 @@ impl Cutover {
         match &facts.target {
             Err(error) => self.wait(error.message()),
             Ok(target) if get(target, MIGRATION) != get(source, MOVED_TO) => {
-                unfinished("the source has been cut over to another target")
+                let address = marks::moved_elsewhere(source, target).unwrap_or("an unknown address");
+                unfinished(&format!(
+                    "the source has been cut over to another target, at {address}. To move it on, use --from {address}"
+                ))
             }
             Ok(target) if is_on(target, STANDBY) && marks::lacks_last_pass(source, target) => {
                 unfinished(LACKS_LAST_PASS)
