@@ -65,7 +65,7 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
             Activity::Archive,
             archive::Rounds { context: context.clone(), flushes: context.shared.flush_archives.subscribe() },
         ))
-        .with(Counted(Activity::Archive, archive::SnapshotRequests(context.clone())))
+        .with(Counted(Activity::Archive, archive::requests::SnapshotRequests::new(context.clone())))
         .with(Counted(Activity::Archive, archive::ends::Ends::new(context.clone())))
         .with(Counted(Activity::Health, TabletScans(context.clone(), monitor.clone())))
         .with(Counted(Activity::Audit, audit::AfterEvents(context.clone())))

@@ -3,13 +3,13 @@
 mod batch;
 pub(crate) mod ends;
 mod origins;
+pub(crate) mod requests;
 mod upload;
 
 use crate::context::Context;
 use crate::repository::weakening::locks;
 use batch::Batch;
 use coffer_fe_cluster::repositories::{within, within_more};
-use coffer_fe_meta::catalog::archive::Archive;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::{ArchiveStep, Command, UndoChange};
@@ -27,8 +27,6 @@ use tokio::sync::watch;
 const MAX_ROUNDS: usize = 16;
 /// Maximum delay before a failed round is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Delay before another snapshot is requested for a timeline that still has none.
-const SNAPSHOT_RETRY: Duration = Duration::from_secs(300);
 /// Added to the repository timeout for storing and locking a record.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -148,40 +146,6 @@ async fn attempt(context: &Context, state: &State, repository: &Repository, mut 
         changes: record.changes.len() as u64,
         items: record.items(),
     })
-}
-
-#[derive(Clone)]
-pub(crate) struct SnapshotRequests(pub(crate) Context);
-
-impl Duty for SnapshotRequests {
-    type Key = Key;
-
-    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Key>) {
-        for schedule in state.schedules.values().filter(|schedule| schedule.spec.is_continuous() && !schedule.paused) {
-            let covered = state.databases.values();
-            for db in covered.filter(|db| schedule.spec.database.as_ref().is_none_or(|name| *name == db.name)) {
-                let archive = state.history.archive(db.id, &schedule.id);
-                // A snapshot that lacks tablets starts no archive, so one is enough.
-                let has_snapshot = schedule.targets.get(&db.name).is_some_and(|target| target.success.is_some());
-                if archive.is_none_or(|archive| needs_snapshot(archive, &db.name))
-                    && state.has_own_objects(db)
-                    && !(has_snapshot && state.extensions().lost.tablets.contains_key(&db.id))
-                {
-                    plan.start_every((db.id, schedule.id.clone()), SNAPSHOT_RETRY);
-                }
-            }
-        }
-    }
-
-    async fn run(self, key: Key, _: u64) -> Result<()> {
-        propose(&self.0, &key, ArchiveStep::RequestSnapshot).await
-    }
-}
-
-fn needs_snapshot(archive: &Archive, name: &str) -> bool {
-    // RESTORE DATABASE finds a database by the name in its snapshots.
-    let is_renamed = archive.newest_anchor().is_some_and(|anchor| anchor.database != name);
-    !archive.has_base || is_renamed || archive.has_long_segment() && archive.anchors.is_empty()
 }
 
 async fn propose(context: &Context, (db, schedule): &Key, step: ArchiveStep) -> Result<()> {
