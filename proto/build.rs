@@ -1,6 +1,6 @@
 //! Compiles the .proto files in pure Rust; `bytes` fields become `bytes::Bytes`, so that payloads are not copied.
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "types",
     "agent",
     "frontend",
@@ -15,13 +15,17 @@ const FILES: [&str; 14] = [
     "upkeep",
     "links",
     "resume",
+    "checksums",
 ];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 40] = [
+const OPEN: [&str; 44] = [
     "AllowDownloads",
     "ArchiveContinued",
     "BadLink",
     "CheckLinks",
+    "ChecksumScan",
+    "ChecksumsComputed",
+    "ComputeChecksums",
     "ContinuedArchived",
     "CountRows",
     "CurrentFiles",
@@ -52,6 +56,7 @@ const OPEN: [&str; 40] = [
     "SetAsideListing",
     "SetAsideReplaced",
     "SuspendJob",
+    "TabletChecksums",
     "TabletOrigin",
     "TabletOrigins",
     "UpkeepDone",

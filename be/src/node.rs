@@ -28,6 +28,7 @@ use arrow_flight::flight_service_server::FlightServiceServer;
 use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::agent_server::AgentServer;
+use coffer_proto::v1::checksums_server::ChecksumsServer;
 use coffer_proto::v1::continuations_server::ContinuationsServer;
 use coffer_proto::v1::copies_server::CopiesServer;
 use coffer_proto::v1::options_server::OptionsServer;
@@ -221,6 +222,7 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
         .add_service(options)
         .add_service(coffer_proto::links::service(&shutdown, Vec::new))
         .add_service(broker::service(streams))
+        .add_service(ChecksumsServer::new(scans.checksums()).max_decoding_message_size(limit))
         .add_service(RowCountsServer::new(scans.clone()).max_decoding_message_size(limit))
         .add_service(FlightServiceServer::new(scans).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .serve_with_incoming_shutdown(channel::incoming(listener), async move { shutdown.begun().await })

@@ -146,9 +146,7 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
     );
     let new_engine = if query_workers { Engine::with_workers } else { Engine::new };
     let engine = new_engine(meta.clone(), backends.clone(), &config)?;
-    let query = crate::exec::drill::query(meta.clone(), engine.clone());
-    let jobs =
-        coffer_fe_backup::start_all(meta.clone(), backends.clone(), Arc::clone(&config), query, shutdown.clone());
+    let jobs = coffer_fe_backup::start_duties(meta.clone(), backends.clone(), Arc::clone(&config), shutdown.clone());
     shutdown.spawn(coffer_fe_raft::membership::supervise(meta.clone(), shutdown.clone()));
     shutdown.spawn(coffer_fe_raft::upgrade::supervise(meta.clone(), shutdown.clone()));
     coffer_fe_raft::fetch::start(meta.clone(), shutdown);

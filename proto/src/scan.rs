@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 
+/// The most tablets in one request for checksums.
+pub const CHECKSUM_TABLETS: usize = 4_096;
 /// Scan schema metadata key: the version ranges of the tablet's rowsets, present if the row order depends on them.
 pub const LAYOUT: &str = "coffer.layout";
 /// Scan schema metadata key: present if the ticket's condition was applied. Older backends ignore conditions and send

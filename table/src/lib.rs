@@ -5,6 +5,7 @@
 
 pub mod auto_increment;
 pub mod calendar;
+pub mod checksum;
 mod compat;
 pub mod condition;
 pub mod date_format;

@@ -1,5 +1,6 @@
 //! Scans: rows of tablets at given versions, over Arrow Flight.
 
+pub(crate) mod checksums;
 mod count;
 pub(crate) mod deleted;
 mod facts;

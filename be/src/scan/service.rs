@@ -2,6 +2,7 @@
 
 use crate::limits::{SCAN_QUEUE, SCANS};
 use crate::metrics::Metrics;
+use crate::scan::checksums::ChecksumService;
 use crate::scan::count::{SAMPLE_ROWS, count};
 use crate::scan::facts::facts;
 use crate::scan::read::{Readable, Scan};
@@ -57,6 +58,10 @@ impl ScanService {
 
     pub(crate) fn with_attached(self, attached: Arc<dyn AttachedTablets>) -> ScanService {
         ScanService { attached: Some((attached, Arc::new(Semaphore::new(ATTACHED_SCANS)))), ..self }
+    }
+
+    pub(crate) fn checksums(&self) -> ChecksumService {
+        ChecksumService::new(Arc::clone(&self.store), Arc::clone(&self.metrics))
     }
 
     async fn scan(&self, request: Request<Ticket>) -> Result<BoxStream<'static, Result<FlightData, Status>>> {

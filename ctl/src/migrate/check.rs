@@ -1,15 +1,14 @@
 //! Compares source and target after a migration: versions first, then rows and checksums of unchanged partitions.
 
+use super::checksums::{self, Span};
 use super::compare::{self, Columns, Compared, Outcome, by_versions, differences};
 use super::plan::Partitions;
 use super::progress::State;
 use super::side::{Cluster, default_if_dropped};
 use super::snapshot::PartitionVersions;
 use coffer_stdx::Result;
+use futures::FutureExt;
 use std::collections::BTreeMap;
-
-/// Attempts to compare a whole table, which a concurrent load invalidates, before comparing by partition.
-const WHOLE_TABLE_ATTEMPTS: usize = 2;
 
 pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &State) -> Result<Vec<Compared>> {
     let mut compared = Vec::new();
@@ -65,33 +64,31 @@ impl TableComparison<'_> {
         Ok(found)
     }
 
+    /// Checksums are compared only for partitions whose id and version are unchanged. The others are counted at the target.
     async fn partitions(&mut self, columns: &[String]) -> Result<Vec<Compared>> {
-        for _ in 0..WHOLE_TABLE_ATTEMPTS {
-            let mut found = self.versions().await?;
-            if found.is_empty() || found.iter().any(|one| one.outcome != Outcome::Equal) {
-                break;
-            }
-            let (outcome, rows) = self.contents(None, columns).await?;
-            // Accept the result only if the versions are unchanged; a concurrent load invalidates the comparison.
-            if self.versions().await?.iter().all(|now| now.outcome == Outcome::Equal) {
-                self.apply_table_outcome(&mut found, &outcome, rows).await?;
-                return Ok(found);
-            }
-        }
-        self.by_partition(columns).await
-    }
-
-    /// Compares partition by partition. Checksums are compared only for partitions whose id and version are unchanged.
-    async fn by_partition(&mut self, columns: &[String]) -> Result<Vec<Compared>> {
         let mut found = self.versions().await?;
-        for one in &mut found {
-            if one.outcome == Outcome::Equal {
-                let (outcome, rows) = self.contents(Some(&one.partition), columns).await?;
-                (one.outcome, one.rows) = (outcome, Some(rows));
-            } else if !matches!(one.outcome, Outcome::Missing | Outcome::AddedAfter) {
-                one.rows = Some(self.count(&one.partition).await?);
+        let is_at_target = |one: &&mut Compared| !matches!(one.outcome, Outcome::Missing | Outcome::AddedAfter);
+        let mut read = Vec::from_iter(found.iter_mut().filter(is_at_target));
+        read.sort_by_key(|one| one.outcome != Outcome::Equal);
+        let spans = Vec::from_iter(read.iter().map(|one| {
+            let columns = if one.outcome == Outcome::Equal { columns } else { &[] };
+            Span { table: self.table, columns, partition: &one.partition, version: None, after: None }
+        }));
+        let unchanged = &spans[..read.partition_point(|one| one.outcome == Outcome::Equal)];
+        let (source, target) = futures::try_join!(
+            checksums::of(self.source, self.database, unchanged).boxed(),
+            checksums::of(self.target, self.database, &spans).boxed()
+        )?;
+        let mut source = source.into_iter();
+        for (one, target) in read.into_iter().zip(target) {
+            one.rows = Some(target.rows);
+            if let Some(what) =
+                source.next().map(|source| differences(&source, &target)).filter(|what| !what.is_empty())
+            {
+                one.outcome = Outcome::Different { what };
             }
         }
+        // A concurrent load invalidates the comparison of its partition.
         for now in self.versions().await? {
             let before = found.iter_mut().find(|one| one.partition == now.partition);
             match before {
@@ -113,35 +110,5 @@ impl TableComparison<'_> {
         let source = self.source_partitions().await?;
         let target = self.target.partitions(self.database, self.table).await?;
         Ok(by_versions(self.table, self.snapshot, &source, &target))
-    }
-
-    fn name(&self, partition: Option<&str>) -> String {
-        let table = format!("`{}`.`{}`", self.database, self.table);
-        partition.map_or_else(|| table.clone(), |partition| format!("{table} PARTITION (`{partition}`)"))
-    }
-
-    /// Compare both sides concurrently. Returns the outcome and the target's row count.
-    async fn contents(&mut self, partition: Option<&str>, columns: &[String]) -> Result<(Outcome, u64)> {
-        let of = self.name(partition);
-        let (source, target) =
-            futures::join!(self.source.fingerprint(&of, columns), self.target.fingerprint(&of, columns));
-        let (source, target) = (source?, target?);
-        let what = differences(&source, &target);
-        Ok((if what.is_empty() { Outcome::Equal } else { Outcome::Different { what } }, target.rows))
-    }
-
-    async fn count(&mut self, partition: &str) -> Result<u64> {
-        let of = self.name(Some(partition));
-        Ok(self.target.fingerprint(&of, &[]).await?.rows)
-    }
-
-    /// Copies a whole table's outcome to each of its partitions. Counts each partition's rows if there are several.
-    async fn apply_table_outcome(&mut self, found: &mut [Compared], outcome: &Outcome, rows: u64) -> Result<()> {
-        let single = found.len() == 1;
-        for one in found {
-            one.outcome = outcome.clone();
-            one.rows = Some(if single { rows } else { self.count(&one.partition).await? });
-        }
-        Ok(())
     }
 }

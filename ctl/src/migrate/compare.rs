@@ -216,10 +216,14 @@ pub(super) fn added_after_plan(table: &str, source: &Partitions) -> Vec<Compared
     by_versions(table, &BTreeMap::new(), source, &Partitions::new())
 }
 
-/// What is compared of a table or partition.
-#[derive(Debug)]
+/// What is compared of a partition.
+#[derive(Debug, Default)]
 pub(super) struct Fingerprint {
+    /// The partition that was read, if the cluster tells. It is not compared.
+    pub(super) partition_id: Option<u64>,
     pub(super) rows: u64,
+    /// The checksum of whole rows.
+    pub(super) of_rows: String,
     /// By column.
     pub(super) checksums: BTreeMap<String, String>,
 }
@@ -227,7 +231,11 @@ pub(super) struct Fingerprint {
 /// `rows` if the row counts differ, and the columns whose checksums do.
 pub(super) fn differences(source: &Fingerprint, target: &Fingerprint) -> Vec<String> {
     let rows = (source.rows != target.rows).then(|| "rows".to_owned());
-    rows.into_iter().chain(differing_keys(&source.checksums, &target.checksums)).collect()
+    let mut found = Vec::from_iter(rows.into_iter().chain(differing_keys(&source.checksums, &target.checksums)));
+    if found.is_empty() && source.of_rows != target.of_rows {
+        found.push("the rows that the values are in".to_owned());
+    }
+    found
 }
 
 fn differing_keys(source: &BTreeMap<String, String>, target: &BTreeMap<String, String>) -> Vec<String> {
@@ -299,7 +307,10 @@ mod tests {
         let print = |rows, column: &str, sum: &str| Fingerprint {
             rows,
             checksums: [(column.to_owned(), sum.to_owned())].into(),
+            ..Fingerprint::default()
         };
+        let swapped = Fingerprint { of_rows: "7".to_owned(), ..print(1, "c", "2") };
+        assert_eq!(differences(&print(1, "c", "2"), &swapped), ["the rows that the values are in"]);
         assert_eq!(differences(&print(1, "rows", "2"), &print(1, "rows", "2")), Vec::<String>::new());
         assert_eq!(differences(&print(1, "rows", "1"), &print(1, "rows", "2")), ["rows"]);
         assert_eq!(differences(&print(1, "c", "2"), &print(2, "c", "3")), ["rows", "c"]);

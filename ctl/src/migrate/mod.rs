@@ -8,6 +8,7 @@
 mod accounts;
 mod board;
 mod check;
+mod checksums;
 mod command;
 mod compare;
 mod copies;

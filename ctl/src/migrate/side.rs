@@ -1,6 +1,6 @@
 //! The sessions with the source or target cluster, and the queries that a migration sends to it.
 
-use super::compare::{Columns, Fingerprint};
+use super::compare::Columns;
 use super::database::{self, Properties};
 use super::plan::{ClusterState, Partition, Partitions, RepositoryStatus};
 use super::progress::JobStatus;
@@ -12,6 +12,7 @@ use coffer_stdx::units::shown_bytes;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -19,6 +20,8 @@ use tokio::sync::OnceCell;
 const UNKNOWN_DATABASE: u16 = 1049;
 /// MySQL's error number for a feature that waits for the upgrade of other frontends.
 const NOT_SUPPORTED: u16 = 1235;
+/// MySQL's error numbers for a statement that a frontend does not know, or that waits for the upgrade of its peers.
+pub(super) const TOO_OLD: [u16; 2] = [1064, NOT_SUPPORTED];
 const IDLE_POLL: Duration = Duration::from_millis(100);
 
 /// How much is printed about the work on one database.
@@ -41,6 +44,8 @@ pub(super) struct Cluster {
     detail: Detail,
     /// On the target: whether a probe has shown that it sees the source's repository.
     pub(super) sees_repository: Arc<OnceCell<bool>>,
+    /// Set once the cluster has refused ADMIN CHECKSUM TABLE as unknown.
+    pub(super) lacks_checksums: Arc<AtomicBool>,
 }
 
 /// What the jobs that have timed out tell the next one.
@@ -60,7 +65,14 @@ impl Cluster {
             _ if args.follow || args.cutover => Detail::Bars,
             _ => Detail::Lines,
         };
-        Cluster { role, login, idle: Arc::default(), detail, sees_repository: Arc::default() }
+        Cluster {
+            role,
+            login,
+            idle: Arc::default(),
+            detail,
+            sees_repository: Arc::default(),
+            lacks_checksums: Arc::default(),
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -180,16 +192,29 @@ impl Cluster {
 
     /// Run a statement. Errors are prefixed with the cluster's role.
     pub(super) async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
-        let (role, mut session) = (self.role, self.take_session());
+        let mut session = self.take_session();
         let answer = Box::pin(session.query(statement)).await;
         self.put_back(session);
-        answer.map_err(|error| {
-            let hint = match error.kind() {
-                ErrorKind::Denied => "; a migration needs ADMIN and SELECT on the tables",
-                _ => "",
-            };
-            Error::new(error.kind(), format!("{role}: {}{hint}", error.message())).numbered(error.number())
-        })
+        answer.map_err(|error| self.own_error(&error))
+    }
+
+    /// Like [`Cluster::query`], for a SELECT that may take days.
+    pub(super) async fn query_without_timeout(&mut self, statement: &str) -> Result<Vec<Row>> {
+        let mut session = self.take_session();
+        let answer = match Box::pin(session.query("SET query_timeout = 0")).await {
+            Ok(_) => Box::pin(session.query(statement)).await,
+            refused => refused,
+        };
+        self.put_back(session);
+        answer.map_err(|error| self.own_error(&error))
+    }
+
+    fn own_error(&self, error: &Error) -> Error {
+        let hint = match error.kind() {
+            ErrorKind::Denied => "; a migration needs ADMIN and SELECT on the tables",
+            _ => "",
+        };
+        Error::new(error.kind(), format!("{}: {}{hint}", self.role, error.message())).numbered(error.number())
     }
 
     /// The properties of a database; empty if the database does not exist.
@@ -350,19 +375,6 @@ impl Cluster {
     pub(super) async fn columns(&mut self, database: &str, table: &str) -> Result<Columns> {
         let rows = self.query(&format!("SHOW COLUMNS FROM `{database}`.`{table}`")).await?;
         Ok(rows.iter().map(|row| (row.get("Field").to_owned(), row.get("Type").to_owned())).collect())
-    }
-
-    /// The row count and column checksums of `of`, a FROM clause that names a table or one partition.
-    pub(super) async fn fingerprint(&mut self, of: &str, columns: &[String]) -> Result<Fingerprint> {
-        let sums: String = columns.iter().map(|column| format!(", checksum(`{column}`)")).collect();
-        let rows = self.query(&format!("SELECT count(*){sums} FROM {of}")).await?;
-        let row = rows.first().ok_or_else(|| Error::bug("a count without a row"))?;
-        let mut values = row.cells().iter().map(|(_, value)| value.clone().unwrap_or_else(|| "NULL".to_owned()));
-        let rows = values
-            .next()
-            .and_then(|count| count.parse().ok())
-            .ok_or_else(|| Error::bug("the row count is not a number"))?;
-        Ok(Fingerprint { rows, checksums: columns.iter().cloned().zip(values).collect() })
     }
 }
 

@@ -27,7 +27,12 @@ pub use crate::job::{cluster_status as facts, runtime_state as memory};
 #[deprecated(note = "moved to `status`")]
 pub use crate::status::{coverage, progress};
 
-/// Like [`start_all`](crate::start_all), without schedules and drills.
+/// Like [`start_duties`](crate::start_duties). Drills run no queries, so the fourth argument is not used.
+pub fn start_all(meta: Meta, backends: Backends, config: Arc<Config>, _: in_drill::Query, shutdown: Shutdown) -> Jobs {
+    crate::start_duties(meta, backends, config, shutdown)
+}
+
+/// Like [`start_duties`](crate::start_duties), without schedules and drills.
 pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
     let monitor = jobs.monitor().clone();
@@ -92,9 +97,12 @@ pub(crate) mod in_coverage {
 pub(crate) mod in_drill {
     use super::*;
 
+    /// Runs a query with all privileges, and returns its one row of whole numbers.
+    pub type Query = Arc<dyn Fn(String) -> futures::future::BoxFuture<'static, Result<Vec<u64>>> + Send + Sync>;
+
     /// Runs the drills for [`start`], whenever this frontend is the leader and until `shutdown`.
-    pub async fn run(context: Context, query: crate::drill::Query, shutdown: Shutdown) {
-        duties::run(context, shutdown, |context| duties::drills(Duties::default(), context, &query)).await;
+    pub async fn run(context: Context, _: Query, shutdown: Shutdown) {
+        duties::run(context, shutdown, |context| duties::drills(Duties::default(), context)).await;
     }
 }
 

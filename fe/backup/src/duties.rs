@@ -81,9 +81,8 @@ pub(crate) fn schedules(duties: Duties, context: &Context) -> Duties {
     duties.with(Counted(Activity::Backup, Schedules(context.clone(), Role::First)))
 }
 
-pub(crate) fn drills(duties: Duties, context: &Context, query: &drill::Query) -> Duties {
-    let query = query.clone();
+pub(crate) fn drills(duties: Duties, context: &Context) -> Duties {
     duties
-        .with(Counted(Activity::Drill, Drivers::of(context, move |_, _| Some(Drilling::new(query.clone())))))
+        .with(Counted(Activity::Drill, Drivers::of(context, |_, _| Some(Drilling::default()))))
         .with(Counted(Activity::Drill, drill::scheduled::ScheduledDrills(context.clone())))
 }

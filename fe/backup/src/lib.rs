@@ -6,7 +6,7 @@
 //! actions. Each state is logged before its tasks run, and every task is idempotent. A proposal names the state it was
 //! made in, so a stale one is rejected.
 //!
-//! Modules, bottom to top: `job`, `dating`, `durations`, `repository_state`, `submit` | `context` | `job_context`, `damage`, `log`, `erasure` |
+//! Modules, bottom to top: `job`, `dating`, `durations`, `repository_state`, `submit` | `context` | `job_context`, `damage`, `log`, `erasure`, `checksums` |
 //! `job_kind`, `job_lease`, `leftovers`, `repository` | `scheduler`, `backup` | `restore`, `past_rows` | `global`, `lost`, `copy`, `archive`,
 //! `attachment` | `schedule`, `recover`, `history` | `verify`, `status`, `drill` | `notification` | `duties`.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -14,6 +14,7 @@
 mod archive;
 pub mod attachment;
 pub mod backup;
+pub mod checksums;
 mod compat;
 mod context;
 pub mod copy;
@@ -75,13 +76,13 @@ pub struct Jobs {
 impl UnwindSafe for Jobs {}
 impl RefUnwindSafe for Jobs {}
 
-/// Runs all backup work whenever this frontend is the leader, until `shutdown`. Drills read their tables through `query`.
-pub fn start_all(meta: Meta, backends: Backends, config: Arc<Config>, query: drill::Query, shutdown: Shutdown) -> Jobs {
+/// Runs all backup work whenever this frontend is the leader, until `shutdown`.
+pub fn start_duties(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
     let monitor = jobs.monitor.clone();
     let all = move |context: &Context| {
         let listed = duties::jobs_and_upkeep(Duties::default(), context, &monitor);
-        duties::drills(duties::schedules(listed, context), context, &query)
+        duties::drills(duties::schedules(listed, context), context)
     };
     shutdown.spawn(duties::run(jobs.context(meta, backends, config), shutdown.clone(), all));
     jobs

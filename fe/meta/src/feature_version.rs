@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest feature version that this binary supports.
-pub const KNOWN: u32 = LONG_JOBS;
+pub const KNOWN: u32 = COMPARISONS;
 /// The recycle bin keeps every dropped object, even one with a duplicate name or loads in flight. Jobs record their
 /// running time. A restore downloads files again that were lost before its commit, and protects its partitions from
 /// dynamic partitioning with `reserved_history_periods`. A DELETE is refused if the columns changed concurrently.
@@ -74,6 +74,9 @@ pub const READ_ONLY_DAMAGE: u32 = 18;
 
 /// Jobs record their pace, interrupted ones leave their work to their successors, and a timeout can be raised.
 pub const LONG_JOBS: u32 = 19;
+
+/// Drills advance by tablets and record their coverage, and a standby remembers which versions were compared.
+pub const COMPARISONS: u32 = 20;
 
 /// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {

@@ -16,6 +16,7 @@ pub mod as_of;
 pub mod ast;
 mod backup;
 mod broker_load;
+mod checksum;
 mod cluster;
 mod cluster_recovery;
 mod collections;
@@ -86,6 +87,10 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
             Ok(AnyStatement::ExportMetadata)
         } else if cursor.eat_all(&["ADMIN", "CONFIRM", "METADATA", "EXPORT"]) {
             Ok(AnyStatement::ConfirmMetadataExport)
+        } else if cursor.eat_all(&["ADMIN", "CHECKSUM"]) {
+            checksum::tables(cursor)
+        } else if cursor.eat_all(&["ADMIN", "CONFIRM", "COMPARISON"]) {
+            checksum::confirm(cursor)
         } else if job::starts_alter(cursor) {
             job::alter(cursor)
         } else if job::starts(cursor) {

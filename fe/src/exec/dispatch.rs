@@ -5,8 +5,8 @@ use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
-    account, attachment, backup, backup_log, broker_load, cluster, cluster_recovery, copy, ddl, delete, erasure,
-    filter, global, help, history, insert, job_control, lost_tablets, metadata_export, names, node_config,
+    account, attachment, backup, backup_log, broker_load, checksum, cluster, cluster_recovery, copy, ddl, delete,
+    erasure, filter, global, help, history, insert, job_control, lost_tablets, metadata_export, names, node_config,
     notification, privilege, query, recovery_points, recycle_bin, repository, restore, schedule, set, set_aside,
     settings, show, variables, verify, view,
 };
@@ -78,6 +78,8 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::Wait(statement) => execute_any(context, session, AnyStatement::Base(statement)).await,
             AnyStatement::ExportMetadata => metadata_export::export(context),
             AnyStatement::ConfirmMetadataExport => metadata_export::confirm(context).await,
+            AnyStatement::Checksum(tables) => checksum::tables(context, session, &tables).await,
+            AnyStatement::ConfirmComparison(statement) => checksum::confirm(context, statement).await,
             _ => Err(Error::bug("a statement has no executor")),
         }
     })

@@ -7,7 +7,8 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 146] = files![
+pub(super) static FILES: [&str; 147] = files![
+    "admin-checksum-table",
     "admin-clean-trash",
     "admin-compact-table",
     "admin-export-metadata",

@@ -286,6 +286,11 @@ pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnySta
         let (who, current) = (session.who(), session.database.as_deref());
         return context.meta.view(|state| meets(state, &state.rights(&who)?, &who, current, &need));
     }
+    if let AnyStatement::Checksum(tables) = statement {
+        let need = Need::All(tables.iter().map(|one| Need::OnTable(Select, &one.table)).collect());
+        let (who, current) = (session.who(), session.database.as_deref());
+        return context.meta.view(|state| meets(state, &state.rights(&who)?, &who, current, &need));
+    }
     if let AnyStatement::TransferLeader { .. } = statement {
         return context.meta.view(|state| global(&state.rights(&session.who())?, &[Node]));
     }

@@ -31,6 +31,8 @@ pub struct Process {
     pub since: std::time::Instant,
     /// Sequence number of the statement within this connection.
     statement_number: u64,
+    /// How far the statement has come, if it tells.
+    progress: Option<String>,
     /// Cancelled to close the connection.
     pub stop: CancellationToken,
     /// Notified to interrupt the running statement.
@@ -61,6 +63,7 @@ impl Processes {
             statement: None,
             since: Instant::now().into_std(),
             statement_number: 0,
+            progress: None,
             stop: stop.clone(),
             interrupt: Arc::clone(&interrupt),
         };
@@ -123,8 +126,16 @@ impl Processes {
         process.database = database.map(str::to_owned);
         process.statement = statement.map(|text| masked_head(text, MAX_KEPT_BYTES));
         process.since = Instant::now().into_std();
+        process.progress = None;
         process.statement_number += 1;
         process.statement_number
+    }
+
+    /// Sets the `State` that SHOW PROCESSLIST has for the running statement.
+    pub(super) fn set_progress(&self, connection: u32, progress: String) {
+        if let Some(process) = self.lock().get_mut(&connection) {
+            process.progress = Some(progress);
+        }
     }
 
     /// Marks the connection idle after the last row of `statement`, unless a later one has started (as cursors allow).
@@ -157,7 +168,7 @@ impl Processes {
                 process.database,
                 Some(if busy { "Query" } else { "Sleep" }.to_owned()),
                 Some(Instant::from_std(process.since).elapsed().as_secs().to_string()),
-                Some(if busy { "executing" } else { "" }.to_owned()),
+                Some(if busy { process.progress.as_deref().unwrap_or("executing") } else { "" }.to_owned()),
                 process.statement.map(shown),
             ]);
         }

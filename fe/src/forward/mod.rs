@@ -73,8 +73,9 @@ pub(crate) fn run_any<'a>(
                 let (answer, request) = request_at_leader(context, session, text, AnyStatement::Wait(inner)).await?;
                 work.wait(&context.meta, &request, begun, answer, &mut session.warnings).await.map(Answer::Rows)
             }
-            // A forwarded transfer would be repeated on the new leader, and an export is too large to forward.
-            AnyStatement::TransferLeader { .. } | AnyStatement::ExportMetadata => {
+            // A forwarded transfer would be repeated on the new leader, an export is too large to forward, and checksums
+            // outlast a fail-over.
+            AnyStatement::TransferLeader { .. } | AnyStatement::ExportMetadata | AnyStatement::Checksum(_) => {
                 context.meta.barrier().await?;
                 exec::execute_any(context, session, statement).await
             }
@@ -142,6 +143,9 @@ pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Re
     }
     if matches!(base, Some(Statement::Backup(BackupStatement::Prune { .. }))) {
         return Ok(exec::backup::PRUNE_COLUMNS.into_iter().map(str::to_owned).map(Column::text).collect());
+    }
+    if matches!(statement, AnyStatement::Checksum(_)) {
+        return Ok(exec::checksum::COLUMNS.into_iter().map(str::to_owned).map(Column::text).collect());
     }
     let has_rows = statement.is_show()
         || matches!(

@@ -151,6 +151,43 @@ async fn drills_rotate_through_partitions_within_their_space_limit() -> Outcome 
     .await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_partition_is_drilled_some_tablets_at_a_time_and_health_has_the_coverage() -> Outcome {
+    let site = Site::small().await?;
+    let db = site.database("d").await?;
+    db.run("CREATE TABLE large (k INT) DISTRIBUTED BY HASH(k) BUCKETS 6 PROPERTIES ('replication_num' = '1', 'colocate_with' = 'g')").await?;
+    db.run(&format!("INSERT INTO large VALUES ({})", Vec::from_iter((0..120).map(|k| k.to_string())).join("), (")))
+        .await?;
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('drill_every' = '1 SECOND', 'drill_space_limit' = '40%')").await?;
+    db.run("RUN BACKUP SCHEDULE d").await?;
+    eventually("a round has ended", TIMEOUT, || async {
+        let health = db.protection().await?;
+        ensure!(health.get("Detail").contains("(100.0% of the database) in 3 drill(s)"), "{health:?}");
+        Ok(())
+    })
+    .await?;
+    let jobs = db.sql().query("SHOW VERIFY WHERE Schedule = 'd'").await?;
+    let rows = jobs[..3].iter().map(|job| number(job, "RowsCompared")).collect::<Result<Vec<_>>>()?;
+    assert!(rows.iter().sum::<u64>() == 120 && rows.iter().all(|rows| *rows < 60), "{jobs:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_batches_are_compared_although_their_live_version_is_gone_by_then() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.run("INSERT INTO t (k) VALUES (1), (1001), (1002)").await?;
+    let limit = db.incremental("s").await?.total() - 1;
+    db.run("INSERT INTO t (k) VALUES (1003)").await?;
+    site.pause_at("COMPARING")?;
+    db.run(&DRILL.replace(')', &format!(", 'space_limit' = '{limit}')"))).await?;
+    wait_for_hidden_tables(&db, 1).await?;
+    db.run("TRUNCATE TABLE t").await?;
+    site.resume()?;
+    assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "3", "3"]);
+    Ok(())
+}
+
 /// Counts the bytes that a process's threads of low priority read from files. It remembers threads that have ended.
 struct BackgroundReads {
     pid: u32,
@@ -189,11 +226,11 @@ async fn a_drill_reads_rows_at_a_low_priority_and_a_query_does_not() -> Outcome 
     assert_eq!(db.sql().query("SELECT * FROM d.t").await?.len(), 40);
     assert!(reads.total()? - before < table_bytes / 2);
     site.resume()?;
-    eventually("the live and the restored table are read at a low priority", TIMEOUT, || {
+    eventually("the restored table is read at a low priority", TIMEOUT, || {
         let total = reads.total();
         async move {
             let bytes = total? - before;
-            ensure!(bytes >= 2 * table_bytes, "read {bytes} bytes, and the table has {table_bytes}");
+            ensure!(bytes >= table_bytes, "read {bytes} bytes, and the table has {table_bytes}");
             Ok(())
         }
     })
@@ -228,7 +265,7 @@ async fn a_drill_waits_for_the_live_tables_backend_and_compares_every_row() -> O
     db.run(DRILL).await?;
     eventually("the drill has tried the live table", TIMEOUT, || async {
         let has_ended = db.sql().query("SHOW VERIFY").await?[0].get("State") == "FINISHED";
-        ensure!(has_ended || site.cluster.frontend().log_tail().contains("a drill's query failed"));
+        ensure!(has_ended || site.cluster.frontend().log_tail().contains("a tablet's checksum failed"));
         Ok(())
     })
     .await?;

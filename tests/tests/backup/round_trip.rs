@@ -10,6 +10,7 @@ use coffer_tests::node::program;
 use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::process::Command;
+use twox_hash::XxHash64;
 
 /// Each column's name, type and three sample values, written as a query returns them and as a load accepts them.
 const VALUES: [(&str, &str, [&str; 3]); 7] = [
@@ -34,6 +35,18 @@ const VALUES: [(&str, &str, [&str; 3]); 7] = [
     // Placed after the nested columns, so that its Parquet column chunk index differs from its table column index.
     ("wide", "VARCHAR(1048576)", ["x", "y", "z"]),
 ];
+
+/// A row's hash, as the table in `table/src/checksum.rs` defines it.
+fn row_hash(row: &[String]) -> u64 {
+    let hash = |(column, text): (usize, &String)| match (column, text.as_str()) {
+        (_, "NULL") => XxHash64::oneshot(0, b""),
+        (0, month) => XxHash64::oneshot(3, &if month == "2024-01-01" { 19_723_i32 } else { 19_754 }.to_le_bytes()),
+        (2, seq) => XxHash64::oneshot(1, &[&i128::from(seq.as_bytes()[0] - b'0').to_le_bytes()[..], &[0]].concat()),
+        (6..=8, nested) => XxHash64::oneshot(6, nested.as_bytes()),
+        (_, text) => XxHash64::oneshot(5, text.as_bytes()),
+    };
+    row.iter().enumerate().map(hash).reduce(|row, value| XxHash64::oneshot(row, &value.to_le_bytes())).unwrap_or(0)
+}
 
 struct Random(u64);
 
@@ -134,6 +147,12 @@ impl Table<'_> {
     async fn check(&mut self) -> Outcome {
         self.rows.sort();
         assert_eq!(contents(self.db.sql()).await?["t"], self.rows, "{}", self.model);
+        let sums = self.db.sql().query("ADMIN CHECKSUM TABLE t").await?.remove(0);
+        let expected = self.rows.iter().map(|row| row_hash(row)).fold(0, u64::wrapping_add);
+        assert_eq!(
+            [sums.get("RowCount"), sums.get("Checksum")],
+            [self.rows.len() as u64, expected].map(|n| n.to_string())
+        );
         for (condition, column, value) in [("wide = 'y'", 9, "y"), ("s IS NULL", 8, "NULL")] {
             let count = self.db.sql().scalar(&format!("SELECT count(*) FROM t WHERE {condition}")).await?;
             assert_eq!(count, self.rows.iter().filter(|row| row[column] == value).count().to_string(), "{condition}");

@@ -16,10 +16,11 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 27] = [
+const SERVED_BY: [(&str, &[&str]); 28] = [
     ("Agent", &["be-1"]),
     ("Batches", &["broker-1"]),
     ("Broker", &["broker-1"]),
+    ("Checksums", &["be-1"]),
     ("Continuations", &["be-1"]),
     ("Copies", &["be-1"]),
     ("Files", &["be-1"]),

@@ -3,6 +3,7 @@
 mod adopted_tables;
 mod bad_input;
 mod broker_load;
+mod checksums;
 mod clients;
 mod connectors;
 mod conventions;

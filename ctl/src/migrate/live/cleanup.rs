@@ -2,11 +2,12 @@
 //!
 //! Freeing space reads the whole repository. So the databases only queue their labels, and one sweep serves them all.
 
-use super::link::{Link, TOO_OLD};
+use super::link::Link;
 use super::marks::{MIGRATION, Obstacle};
 use super::periodic::Periodic;
 use crate::migrate::command::{Command, in_parallel};
 use crate::migrate::database::{Properties, STANDBY_SNAPSHOT, get};
+use crate::migrate::side::TOO_OLD;
 use crate::screen;
 use crate::sql::Row;
 use coffer_proto::messages::NO_INFO_FILE;

@@ -3,6 +3,7 @@
 use super::marks::Obstacle;
 use super::pass::Pass;
 use super::recovery_point::RecoveryPoint;
+use super::verify::Round;
 use crate::cli::Output;
 use crate::migrate::board::tally;
 use crate::migrate::command::Command;
@@ -23,6 +24,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) enum Event {
     Passed {
         pass: Pass,
+        /// `None` if the comparison has failed.
+        verified: Option<Round>,
     },
     #[default]
     Copying,
@@ -46,7 +49,7 @@ impl Event {
 
     fn problems(&self) -> &[String] {
         match self {
-            Event::Passed { pass } => &pass.warnings,
+            Event::Passed { pass, .. } => &pass.warnings,
             Event::Failed { error } => std::slice::from_ref(error),
             Event::Copying | Event::Waiting => &[],
         }
@@ -75,9 +78,12 @@ impl Followed {
     fn text(&self) -> String {
         let lag = self.point().map_or("no pass has finished".to_owned(), |point| lag(&point));
         match &self.event {
-            Event::Passed { pass } => {
+            Event::Passed { pass, verified } => {
+                let pending = verified.as_ref().map(|round| round.pending).filter(|pending| *pending > 0);
+                let pending =
+                    pending.map(|count| format!("; {count} partition(s) not compared yet")).unwrap_or_default();
                 let warnings: String = pass.warnings.iter().map(|warning| format!("; warning: {warning}")).collect();
-                format!("{lag}; pass {}: {pass}{warnings}", self.passes)
+                format!("{lag}; pass {}: {pass}{pending}{warnings}", self.passes)
             }
             Event::Copying => format!("{lag}; a pass is running"),
             Event::Waiting => format!("{lag}; waiting for a cutover. If it was killed, run --cutover again"),
@@ -112,8 +118,9 @@ impl<'a> Display<'a> {
         self.databases().get(name).map_or(0, |one| one.passes)
     }
 
+    /// Whether every database has a finished pass, of this process or an earlier one.
     pub(super) fn have_all_passed(&self) -> bool {
-        self.databases().values().all(|one| one.passes > 0)
+        self.databases().values().all(|one| one.passes > 0 || one.point().is_some())
     }
 
     pub(super) fn remove(&self, name: &str, reason: Obstacle) {

@@ -1,4 +1,4 @@
-//! `--follow`: repeatedly copies each source database to its standby, until stopped or all standbys are writable.
+//! `--follow`: repeatedly copies each source database to its standby and compares them, until stopped or all standbys are writable.
 //!
 //! Each database has its own loop, so a long first pass does not hold up the others.
 
@@ -9,6 +9,7 @@ use super::link::{Link, inspect};
 use super::marks::{self, Obstacle};
 use super::pass::Pass;
 use super::periodic::Periodic;
+use super::verify::{Before, Goal, Round, Verified};
 use crate::migrate::command::Command;
 use crate::migrate::left_behind::{self, CopiedExtras};
 use crate::migrate::plan::Request;
@@ -117,6 +118,7 @@ impl Follower<'_> {
 
     async fn follow(&self, mut link: Link) -> Obstacle {
         let (name, interval) = (link.request.database.clone(), self.command.args.interval);
+        let mut verified = Verified::default();
         loop {
             let (turn, begun) = (self.turns.acquire().await, Instant::now());
             let obstacle = inspect(&mut link.target, &name).await.map(|standby| {
@@ -127,7 +129,7 @@ impl Follower<'_> {
             });
             let mut succeeded = false;
             match obstacle {
-                Ok(None) => succeeded = self.attempt(&mut link).await,
+                Ok(None) => succeeded = self.attempt(&mut link, &mut verified).await,
                 Ok(Some(Obstacle::Cutover)) => self.display.show(&name, Event::Waiting),
                 Ok(Some(obstacle)) => {
                     self.display.remove(&name, obstacle);
@@ -141,10 +143,10 @@ impl Follower<'_> {
     }
 
     /// Runs one backup-and-restore pass, shows its status and queues old snapshots. Returns whether the pass succeeded.
-    async fn attempt(&self, link: &mut Link) -> bool {
+    async fn attempt(&self, link: &mut Link, verified: &mut Verified) -> bool {
         let name = link.request.database.clone();
         let passed = {
-            let mut work = self.pass_with_accounts(link).boxed();
+            let mut work = self.compared_pass(link, verified).boxed();
             loop {
                 match tokio::time::timeout(STATUS_INTERVAL, &mut work).await {
                     Ok(passed) => break passed,
@@ -159,8 +161,8 @@ impl Follower<'_> {
         }
         let succeeded = passed.is_ok();
         match passed {
-            Ok((pass, accounts)) => {
-                self.display.show(&name, Event::Passed { pass });
+            Ok((pass, verified, accounts)) => {
+                self.display.show(&name, Event::Passed { pass, verified });
                 if self.display.passes(&name) == 1 {
                     self.print_left_behind(link, CopiedExtras { accounts, labels: true }).await;
                 }
@@ -174,14 +176,29 @@ impl Follower<'_> {
         succeeded
     }
 
-    /// With `--accounts`, also returns those that could not be copied.
-    async fn pass_with_accounts(&self, link: &mut Link) -> Result<(Pass, Option<Vec<String>>)> {
+    /// A failed comparison is a warning of the pass. With `--accounts`, also returns those that could not be copied.
+    async fn compared_pass(
+        &self,
+        link: &mut Link,
+        verified: &mut Verified,
+    ) -> Result<(Pass, Option<Round>, Option<Vec<String>>)> {
         admission::prepare(self.command, vec![link]).await?;
-        let (pass, mut accounts) = (link.pass().await?, self.command.args.accounts.then(Vec::new));
+        // The pass has the better error for a source that is gone.
+        let (begun, before) = (Instant::now(), Before::read(link).boxed().await);
+        let (mut pass, mut accounts) = (link.pass().await?, self.command.args.accounts.then(Vec::new));
         if accounts.is_some() && self.accounts.take_turn() {
             accounts = Some(link.copy_accounts().await?);
         }
-        Ok((pass, accounts))
+        // Passes that take the whole interval must still leave time to compare.
+        let interval = self.command.args.interval;
+        let until = (begun + interval).max(Instant::now() + begun.elapsed().min(interval));
+        let round = match before {
+            Ok(before) => verified.round(link, &before, Goal::Follow { until }).boxed().await,
+            Err(error) => Err(error),
+        };
+        pass.warnings
+            .extend(round.as_ref().err().map(|error| format!("the comparison with the source failed: {error}")));
+        Ok((pass, round.ok(), accounts))
     }
 
     async fn print_left_behind(&self, link: &Link, extras: CopiedExtras) {

@@ -5,7 +5,7 @@ use crate::migrate::command::{Command, Planned};
 use crate::migrate::database::{Properties, STANDBY, get, is_on, of};
 use crate::migrate::plan::{self, Request};
 use crate::migrate::probe;
-use crate::migrate::side::{Cluster, random_id};
+use crate::migrate::side::{Cluster, TOO_OLD, random_id};
 use coffer_repo::layout::timestamp_text;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
@@ -16,8 +16,6 @@ use std::time::Duration;
 const MAX_LABEL_PREFIX_BYTES: usize = 160;
 /// A cluster that takes longer than this to return a database's properties counts as unreachable.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// MySQL error numbers returned if a frontend lacks `ALTER DATABASE ... IF`, or its peers are not yet upgraded.
-pub(super) const TOO_OLD: [u16; 2] = [1064, 1235];
 
 pub(super) struct Link {
     pub(super) source: Cluster,

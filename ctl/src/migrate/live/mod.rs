@@ -1,10 +1,13 @@
 //! Migration of a database that is accepting writes: `--follow`, `--cutover` and `--promote`.
 //!
-//! There is no state file. All state is kept in properties of the two databases (`marks`), and every change is
+//! There is no state file. The results of comparisons are kept by the target (`compared`). All other state is kept in
+//! properties of the two databases (`marks`), and every change is
 //! conditional on the values that were read, so a statement from a killed or superseded run is rejected.
 
 mod admission;
+mod catalog;
 mod cleanup;
+mod compared;
 mod cutover;
 mod display;
 mod follow;
@@ -16,9 +19,11 @@ mod pass;
 mod periodic;
 pub(super) mod promote;
 mod recovery_point;
+mod verify;
 
 use super::command::Command;
 use super::side::denied_to_invalid;
+use crate::screen;
 use admission::Admission;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
@@ -33,8 +38,16 @@ pub(super) async fn run(command: &Command<'_>) -> Result<ExitCode> {
     if command.args.dry_run {
         let mut unmoved = Vec::new();
         for link in &mut links {
+            // `--follow` starts beside a standby whose source has moved, and fails only its passes.
+            let is_orphan = admission.orphans.contains(&link.request.database);
+            if is_orphan {
+                let name = &link.request.database;
+                screen::stderr_line(&format!(
+                    "note: the passes of {name} would fail, because it was cut over to another cluster"
+                ));
+            }
             let is_done = command.args.has_many() && link.has_moved().await?;
-            unmoved.extend((!is_done).then_some(link));
+            unmoved.extend((!is_done && !is_orphan).then_some(link));
         }
         let plans = admission::plan(command, &mut unmoved).await?;
         let objections = command.review(&plans);

@@ -1,5 +1,6 @@
 //! `--promote`: makes a standby writable after its source is lost, and reports its recovery point.
 
+use super::compared;
 use super::link::alter;
 use super::lost_source::{self, PATIENCE, Reply};
 use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, Phase, Role};
@@ -92,6 +93,9 @@ async fn promote(name: &str, source: Option<&Source>, mut target: Cluster, dry_r
         return Err(Error::invalid(format!("cannot promote {name}: the target has no standby of that name")));
     }
     let mut point = recovery_point(&standby, name)?;
+    let comparisons = compared::load(&mut target, name).await?.unwrap_or_default();
+    let warning =
+        compared::differing(comparisons.values()).map(|text| format!("at the last comparison with the source, {text}"));
     if is_standby {
         if let Some(source) = source {
             check_source(source, name, &standby, dry_run).await?;
@@ -106,11 +110,12 @@ async fn promote(name: &str, source: Option<&Source>, mut target: Cluster, dry_r
         (true, false) => ("promoted", "is open for writes"),
         (false, _) => ("already_open", "was already open for writes"),
     };
-    let text = format!(
+    let mut text = format!(
         "Database {name} {headline} on the target.\nRecovery point: {} ({} s ago), snapshot {}.",
         point.time, point.lag_seconds, point.snapshot
     );
-    Ok((json!({ "result": result, "database": name, "recovery_point": point }), text))
+    text.extend(warning.iter().map(|warning| format!("\nwarning: {warning}")));
+    Ok((json!({ "result": result, "database": name, "recovery_point": point, "warning": warning }), text))
 }
 
 fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
@@ -160,6 +165,12 @@ impl Source {
 /// aborts a paused cutover and leaves the source read-only, so that a rollback cannot make it writable again.
 async fn check_source(source: &Source, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
     let Some(properties) = source.properties(name).await? else { return Ok(()) };
+    if properties.is_empty() && !source.cluster.clone().databases().await?.contains(name) {
+        return Err(Error::invalid(format!(
+            "cannot promote {name}: the source answers, but has no database of that name. If it was dropped or renamed by \
+             mistake, RECOVER or rename it there; to open the standby instead, omit --from"
+        )));
+    }
     if !is_on(&properties, READ_ONLY) {
         return Err(Error::invalid(format!(
             "cannot promote {name}: the source answers and is not read-only. Use --cutover, which loses nothing; or omit \

@@ -1,5 +1,6 @@
 //! Fills and erases a drill's hidden database.
 
+use super::batch::{self, Part};
 use crate::context::Context;
 use crate::restore::submit::propose;
 use crate::restore::submit::request::RestoreRequest;
@@ -8,7 +9,7 @@ use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::catalog::verify::VerifyJob;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::state::State;
-use coffer_fe_sql::ast::{Objects, Properties};
+use coffer_fe_sql::ast::Properties;
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::{self, task::Work};
 use coffer_repo::SnapshotId;
@@ -19,13 +20,20 @@ use futures::future::try_join_all;
 use std::collections::BTreeMap;
 
 /// Restores one replica from the repository alone. Fails with `Corrupt` if the snapshot is at fault.
-pub(super) async fn restore(context: &Context, job: &VerifyJob, snapshot: SnapshotId, objects: &Objects) -> Result<()> {
+pub(super) async fn restore(
+    context: &Context,
+    job: &VerifyJob,
+    snapshot: SnapshotId,
+    parts: &[Part<'_>],
+) -> Result<()> {
     let (name, repository) = (database_of(job.id), context.repository(job.spec.repository)?);
     // `job_timeout_s` may be shorter than a RESTORE accepts. The drill's own timeout then ends both.
     let timeout = job.spec.timeout_s.max(crate::backup::submit::properties::MIN_TIMEOUT_S).to_string();
     let properties = [("force_download", "true"), ("replication_num", "1"), ("timeout", timeout.as_str())];
     let properties = Properties::from(properties.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    let request = RestoreRequest::internal(context, &repository, snapshot, &name, objects, &properties)?;
+    let (objects, tablets) = (batch::objects(parts), parts.iter().flat_map(|part| part.tablets()).copied().collect());
+    let request =
+        RestoreRequest::internal(context, &repository, snapshot, &name, &objects, &properties)?.of_tablets(&tablets);
     propose::submit(context, request).boxed().await?;
     let outcome = |state: &State| {
         let Some(restore) = state.restores.values().rev().find(|restore| restore.db_name == name) else {

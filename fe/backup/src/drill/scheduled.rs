@@ -69,7 +69,7 @@ fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Exte
     let mut first: Option<((u64, Option<u64>), Extension)> = None;
     for schedule in state.schedules.values().filter(|one| !one.paused && one.spec.properties.contains_key(DRILL_EVERY))
     {
-        let Ok(Options { drill_every_ms: Some(every_ms), drill_space_limit, timeout_s, .. }) =
+        let Ok(Options { drill_every_ms: Some(every_ms), drill_space_limit, drill_share, timeout_s, .. }) =
             Options::parse(&schedule.spec.properties)
         else {
             continue;
@@ -91,6 +91,9 @@ fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Exte
             let mut drill = Drill::default();
             (drill.schedule, drill.space_limit) = (Some(schedule.spec.name.clone()), drill_space_limit);
             (drill.db, drill.next) = (Some(database.id), record.map_or(0, |record| record.next));
+            let (rotation, detail) = (record.map(|record| record.rotation).unwrap_or_default(), &mut drill.detail);
+            (detail.share, detail.next_bucket, detail.batch_bytes) =
+                (drill_share, rotation.next_bucket, rotation.batch_bytes);
             let (target, timeout_s) = (
                 VerifyTarget::Snapshot { label: backup.label.clone(), timestamp: None },
                 timeout_s.unwrap_or(default_timeout_s),

@@ -60,6 +60,8 @@ pub struct Options {
     pub(crate) copy_policy: Policy,
     pub(crate) drill_every_ms: Option<u64>,
     pub(crate) drill_space_limit: Option<u64>,
+    /// A `drill_space_limit` that is a share of the database, in millionths.
+    pub(crate) drill_share: Option<u32>,
     full_every: Option<FullEvery>,
 }
 
@@ -111,7 +113,10 @@ impl Options {
             KEEP_AFTER_LOSS => _ = duration_or_zero_ms(value)?,
             "timeout" => self.timeout_s = Some(timeout(Some(value.to_owned()), 0)?),
             DRILL_EVERY => self.drill_every_ms = Some(duration_ms(value)?),
-            DRILL_SPACE_LIMIT => self.drill_space_limit = Some(space_limit(value)?),
+            DRILL_SPACE_LIMIT => match value.strip_suffix('%') {
+                Some(percent) => self.drill_share = Some(millionths(percent)?),
+                None => self.drill_space_limit = Some(space_limit(value)?),
+            },
             COPY_TO => {}
             _ => match key.strip_prefix(COPY_PREFIX) {
                 Some(rule) => self.copy_policy.push((period(rule)?, count(value)?)),
@@ -120,6 +125,18 @@ impl Options {
         }
         Ok(())
     }
+}
+
+fn millionths(percent: &str) -> Result<u32> {
+    let percent = percent.trim().parse::<f64>().ok().filter(|percent| (0.01..=100.0).contains(percent));
+    percent
+        .map(|percent| (percent * 10_000.0).round() as u32)
+        .ok_or_else(|| Error::invalid("use a share from 0.01% to 100%"))
+}
+
+/// So many millionths of `bytes`, rounded up.
+pub(crate) fn share_of(bytes: u64, millionths: u32) -> u64 {
+    u64::try_from((u128::from(bytes) * u128::from(millionths)).div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 fn full_due_after(period_ms: u64) -> u64 {

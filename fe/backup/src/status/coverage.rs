@@ -18,6 +18,7 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::extensions::Extensions;
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
+use coffer_fe_meta::catalog::migration::Role;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::job_summary::{JobSummary, Kind};
@@ -79,6 +80,8 @@ pub struct Health {
     pub(crate) unreadable: Unreadable,
     pub(super) lost_tablets: u64,
     pub(super) has_moved: bool,
+    /// Whether a cutover has paused its writes.
+    pub(super) is_moving: bool,
     pub(super) has_wrong_rows: bool,
 }
 
@@ -253,6 +256,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         unreadable,
         lost_tablets,
         has_moved,
+        is_moving: matches!(Role::of(&database.properties), Some(Role::Moving(_))),
         has_wrong_rows: state.found_wrong_rows(database.id),
     }
 }
@@ -330,10 +334,11 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     found.extend(schedules(state, database).filter_map(|schedule| {
         Some(Finding::new(Status::Warning, Cause::Incomplete, drills::suspect_backup(state, schedule, database)?))
     }));
-    let mut drilled = schedules(state, database)
-        .filter(|one| one.spec.properties.contains_key(DRILL_EVERY))
-        .flat_map(|one| repositories(state, one));
-    if let Some(why) = drilled.find_map(|id| state.extensions().drilled.get(&database.id)?.get(&id)?.cancelled.as_ref())
+    let drilling = schedules(state, database).filter(|one| one.spec.properties.contains_key(DRILL_EVERY));
+    let drilled = BTreeSet::from_iter(drilling.flat_map(|one| repositories(state, one)));
+    found.extend(drilled.iter().flat_map(|id| drills::rotation(state, database.id, *id)));
+    if let Some(why) =
+        drilled.iter().find_map(|id| state.extensions().drilled.get(&database.id)?.get(id)?.cancelled.as_ref())
     {
         found.push(Finding::new(
             Status::Warning,

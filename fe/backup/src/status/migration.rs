@@ -12,6 +12,7 @@ const ALLOWED_INTERVALS: u64 = 3;
 const MIN_ALLOWED_LAG_S: u64 = 300;
 /// The allowed lag until two passes have shown the interval.
 const FIRST_ALLOWED_LAG_S: u64 = 3_600;
+const MAX_NAMED_DATABASES: usize = 10;
 /// On a source, followed by a migration's id: the timestamp that its standby has reached, and the standby's address.
 const STANDBY_PREFIX: &str = "cofferctl.standby.";
 /// On a standby: the timestamp at which its migration began.
@@ -79,8 +80,10 @@ pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<F
             )];
         }
         Some(Role::Moving(target)) => {
-            let text =
-                format!("A cutover to {target} has paused its writes. If cofferctl migrate has ended, run it again");
+            let command = cutover_command(state, database, target);
+            let text = format!(
+                "A cutover to {target} has paused its writes. If it no longer runs, end the pause with: {command}"
+            );
             found.push(Finding::new(Status::Ok, Cause::Paused, text));
         }
         Some(Role::Standby(source)) => found.push(match Lag::of_standby(state, database, now_ms) {
@@ -95,6 +98,7 @@ pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<F
         }),
         _ => {}
     }
+    found.extend(differences(state, database));
     found.extend(database.properties.iter().filter_map(|(key, value)| {
         let (migration, (timestamp, target)) = (key.strip_prefix(STANDBY_PREFIX)?, value.split_once(' ')?);
         let passes = state.backups.values().filter(|job| job.db == database.id && job.state == BackupState::Finished);
@@ -105,6 +109,43 @@ pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<F
         Some(lag.finding(format!("It has a standby at {target}, with a lag of {} s", lag.lag_s), &advice))
     }));
     found
+}
+
+/// The command that finishes or rolls back the cutover which has paused `database`.
+fn cutover_command(state: &State, database: &Database, target: &str) -> String {
+    let last = state.backups.values().rev().find(|job| job.db == database.id && job.is_for_migration());
+    let repository = last.and_then(|job| state.repositories.get(&job.repository)).map_or("REPOSITORY", |one| &one.name);
+    let together = state
+        .databases
+        .values()
+        .filter(|one| matches!(Role::of(&one.properties), Some(Role::Moving(to)) if to == target));
+    let mut options =
+        Vec::from_iter(together.take(MAX_NAMED_DATABASES + 1).map(|one| format!("--database {}", one.name)));
+    if options.len() > MAX_NAMED_DATABASES {
+        options = vec!["(--all-databases, or the same --database options)".to_owned()];
+    }
+    format!(
+        "cofferctl migrate --cutover --from THIS_CLUSTER --to {target} --repository {repository} {}",
+        options.join(" ")
+    )
+}
+
+/// The partitions of a standby whose rows differed from the source's.
+fn differences(state: &State, database: &Database) -> Option<Finding> {
+    let mirror = state.extensions().migrations.standbys.get(&database.id)?;
+    let partitions = database.tables.values().flat_map(|table| table.partitions.values().map(move |one| (table, one)));
+    let mut differing =
+        partitions.filter(|(_, one)| mirror.comparison(one).is_some_and(|found| !found.differences.is_empty()));
+    let (table, first) = differing.next()?;
+    let text = format!(
+        "The standby has other rows than its source in {} partition(s), such as {}.{}; see SHOW PROC '/standbys/{}'. To \
+         download it again, run one pass of cofferctl migrate with --restore-property force_download=true",
+        differing.count() + 1,
+        table.name,
+        first.name,
+        database.name
+    );
+    Some(Finding::new(Status::Warning, Cause::Failing, text))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ const MAX_NAME_BYTES: usize = 15;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// Rows cannot be read, or backups are damaged, failing or late.
+    /// Rows cannot be read, a cutover refuses writes, or backups are damaged, failing or late.
     AtRisk,
     Unprotected,
     /// The repository does not answer.
@@ -44,6 +44,9 @@ impl Verdict {
 pub fn of(health: &Health) -> (Verdict, &'static str) {
     if health.lost_tablets > 0 {
         return (Verdict::AtRisk, "restore the lost tablets; see EXPLAIN RESTORE LOST TABLETS");
+    }
+    if health.is_moving {
+        return (Verdict::AtRisk, "if cofferctl migrate --cutover no longer runs, run it again to end the write pause");
     }
     // The jobs that wait for a backend are not the problem.
     let causes = health.causes();

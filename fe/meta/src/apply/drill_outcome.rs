@@ -1,6 +1,7 @@
 //! How the result of a restore drill reaches its database.
 
-use crate::catalog::drill::{Drill, DrillRecord};
+use super::drill_rotation;
+use crate::catalog::drill::{Drill, DrillRecord, DrillRotation};
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
@@ -102,6 +103,9 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
     let at_ms = job.times.finished;
     record.scheduled_ms = drill.schedule.as_ref().map(|_| at_ms).or(record.scheduled_ms);
     record.cancelled = None;
+    if state.rules >= feature_version::COMPARISONS && drill.schedule.is_some() && drill.faults == 0 {
+        drill_rotation::advance(record, job, drill);
+    }
     let problem = match (drill.damage.first(), &job.error) {
         (Some(fault), _) => format!("{}: {}", fault.object, fault.problem),
         (None, Some(error)) if error.kind == ErrorKind::Cancelled.name() => {
@@ -140,7 +144,9 @@ fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, order: &BackupOrder
     let found_by = drill.wrong_snapshot.as_ref().map(|_| job);
     record.had_wrong_rows |= found_by.is_some() || drill.damage.iter().any(|fault| !fault.partitions.is_empty());
     record.clears_from = record.clears_from.max(found_by.or(record.clears_from.and(drill.backup_job)));
-    record.next = drill.first_faulty.unwrap_or(record.next);
+    if let Some(partition) = drill.first_faulty {
+        (record.next, record.rotation.next_bucket) = (partition, drill.detail.faulty_bucket);
+    }
 }
 
 /// Whether the drill's snapshot is new enough to clear the last failure.
@@ -166,6 +172,7 @@ pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
         let Some(mut kept) = records.remove(&dropped) else { continue };
         if state.rules >= feature_version::CLAIMS && kept.has_suspects() {
             kept.error.take_if(|_| !kept.had_wrong_rows);
+            kept.rotation = DrillRotation::default();
             records.insert(
                 dropped,
                 DrillRecord { passed_ms: 0, recovery_ms: None, cancelled: None, scheduled_ms: None, next: 0, ..kept },

@@ -62,6 +62,10 @@ fn migration(state: &mut State, change: &MigrationChange) -> Result<Outcome> {
         MigrationChange::Pass { restore: new, pass } => {
             mirror::check(state, new.db, pass).and_then(|()| restore::create(state, new))?
         }
+        MigrationChange::Compared { db, partitions } => {
+            mirror::record_comparisons(state, *db, partitions);
+            Outcome::Done
+        }
     };
     let Outcome::Created(id) = outcome else { return Ok(outcome) };
     if let MigrationChange::Pass { pass, .. } = change {

@@ -2,7 +2,7 @@
 
 use super::catalog::known_database;
 use crate::catalog::job::{RestoreJob, RestoreTarget};
-use crate::catalog::migration::{Mirror, Pass};
+use crate::catalog::migration::{Comparison, Mirror, Pass};
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::Table;
 use crate::catalog::view::View;
@@ -68,6 +68,15 @@ pub(super) fn switch(
     }
     state.databases.insert(db, database);
     Ok((gone, mirror))
+}
+
+pub(super) fn record_comparisons(state: &mut State, db: DbId, partitions: &[(PartitionId, Comparison)]) {
+    let Some(mirror) = state.resilience.migrations.standbys.get_mut(&db) else { return };
+    for (id, comparison) in partitions {
+        if let Some(known) = mirror.partitions.get_mut(id).filter(|known| comparison.version <= known.version) {
+            known.compared = Some(comparison.clone());
+        }
+    }
 }
 
 /// For each partition that a pass has brought, the erased one that had an earlier version of its rows.

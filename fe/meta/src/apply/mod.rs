@@ -18,6 +18,7 @@ mod copy;
 mod decommission;
 mod drill;
 mod drill_outcome;
+mod drill_rotation;
 mod evidence;
 mod extension;
 mod extra_runs;

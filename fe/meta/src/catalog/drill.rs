@@ -29,7 +29,7 @@ pub fn job_of(database: &str) -> Option<JobId> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Drill {
-    /// The name of the schedule that started it. Such a drill restores only one batch.
+    /// The name of the schedule that started it. Such a drill restores only as much as its limit allows.
     pub schedule: Option<String>,
     /// Maximum bytes per batch; `None` for a share of the free space.
     pub space_limit: Option<u64>,
@@ -67,6 +67,61 @@ pub struct Drill {
     pub dated_later: BTreeSet<(String, String)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wrong_snapshot: Option<WrongSnapshot>,
+    /// Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub detail: DrillDetail,
+}
+
+/// What a drill needs to advance by tablets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DrillDetail {
+    /// Instead of a `space_limit`: the millionths of the snapshot's bytes that a scheduled drill restores.
+    pub share: Option<u32>,
+    /// The buckets at which [`Drill::next`] and [`Drill::first_faulty`] start.
+    pub next_bucket: usize,
+    pub faulty_bucket: usize,
+    /// The size that suits the next batch, given the pace so far; 0 if that is unknown.
+    pub batch_bytes: u64,
+    /// The size of the batch that is being restored.
+    pub running_bytes: u64,
+    /// The bytes restored since the drill has passed the snapshot's last tablet, if it has.
+    pub bytes_after_end: Option<u64>,
+    /// The bytes of the tablets that are each larger than the drill's limit.
+    pub oversized_bytes: u64,
+}
+
+/// What the scheduled drills have restored in one rotation through a database's partitions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DrillRound {
+    pub drills: u64,
+    pub bytes: u64,
+    /// The size of the snapshot that was drilled last.
+    pub snapshot_bytes: u64,
+    /// The start of the first drill, and the end of the last.
+    pub began_ms: u64,
+    pub ended_ms: u64,
+}
+
+/// Where the scheduled drills stand, beyond [`DrillRecord::next`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DrillRotation {
+    /// These three are as in [`DrillDetail`].
+    pub next_bucket: usize,
+    pub batch_bytes: u64,
+    pub oversized_bytes: u64,
+    pub round: DrillRound,
+    /// The round before, which has reached the last tablet.
+    pub last_round: DrillRound,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Drill {
@@ -125,6 +180,9 @@ pub struct DrillRecord {
     /// When the last scheduled drill ended, and where the next one starts.
     pub scheduled_ms: Option<u64>,
     pub next: u64,
+    /// Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rotation: DrillRotation,
 }
 
 impl DrillRecord {

@@ -146,6 +146,11 @@ impl Mirror {
     pub fn describes(&self, partition: &Partition) -> bool {
         self.partitions.get(&partition.id).is_some_and(|known| known.version == partition.committed_version)
     }
+
+    /// What is known about the partition's rows.
+    pub fn comparison(&self, partition: &Partition) -> Option<&Comparison> {
+        self.partitions.get(&partition.id).filter(|_| self.describes(partition))?.compared.as_ref()
+    }
 }
 
 /// A partition of the source, as a snapshot has it.
@@ -160,6 +165,23 @@ pub struct Mirrored {
     /// A hash of its tablet ids and the source's recovery epoch. While that stays the same, a version always means the same
     /// rows. `None` if the snapshot does not name the epoch.
     pub lineage: Option<u64>,
+    /// The last comparison of this partition, or of the one with an earlier version that it has replaced. `None` before
+    /// feature version 20.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compared: Option<Comparison>,
+}
+
+/// What `cofferctl migrate` has found when it compared a standby's partition with the source's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// Identifies the source's partition and the compared columns. Only `cofferctl` interprets it.
+    pub key: String,
+    /// The newest version whose rows were equal.
+    pub version: u64,
+    /// What differed at a later version; empty if nothing did.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub differences: String,
 }
 
 /// The plan of a standby's restore whose targets hold only what has changed. A target with `into` gives that table its

@@ -1,7 +1,8 @@
-//! The jobs of a migration.
+//! The jobs and the comparisons of a migration.
 
 use super::{Command, Extension, NewBackup, NewRestore};
-use crate::catalog::migration::Pass;
+use crate::catalog::migration::{Comparison, Pass};
+use coffer_proto::ids::{DbId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -11,6 +12,8 @@ pub enum MigrationChange {
     Backup(NewBackup),
     /// Starts the restore of a standby.
     Pass { restore: Box<NewRestore>, pass: Pass },
+    /// Records comparisons of a standby's partitions. Those that a pass has replaced meanwhile are ignored.
+    Compared { db: DbId, partitions: Vec<(PartitionId, Comparison)> },
 }
 
 impl Command {

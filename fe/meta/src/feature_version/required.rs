@@ -5,8 +5,8 @@
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
 use super::{
-    ADOPTION, CLAIMS, COLUMN_HISTORY, INCREMENTAL, LIFE_CYCLE, LONG_JOBS, LOSSES, MIGRATIONS, PROTECTION, RECOVERY,
-    RECOVERY_POINTS, RESILIENCE, STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
+    ADOPTION, CLAIMS, COLUMN_HISTORY, COMPARISONS, INCREMENTAL, LIFE_CYCLE, LONG_JOBS, LOSSES, MIGRATIONS, PROTECTION,
+    RECOVERY, RECOVERY_POINTS, RESILIENCE, STANDBY, UNATTENDED, UNDO, WHOLE_BIN,
 };
 use crate::catalog::copy::{COPY_PREFIX, COPY_TO};
 use crate::catalog::drill::{DRILL_EVERY, DRILL_SPACE_LIMIT};
@@ -15,7 +15,7 @@ use crate::catalog::notification::EventKind;
 use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS, REPOSITORY, VERIFY_EVERY};
 use crate::catalog::{database, partition_retention, rate};
 use crate::command::{
-    ArchiveStep, Command, DrainChange, Extension, GlobalRestore, LedgerChange, LogChange, NewRestore,
+    ArchiveStep, Command, DrainChange, Extension, GlobalRestore, LedgerChange, LogChange, MigrationChange, NewRestore,
     NotificationChange, ScheduleChange, UndoChange,
 };
 use crate::definition::Definition;
@@ -115,6 +115,7 @@ fn extension_version(change: &Extension) -> u32 {
         Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
         Extension::SetAside(_) => CLAIMS,
         Extension::Evidence(_) | Extension::Note(_) => CLAIMS,
+        Extension::Migration(MigrationChange::Compared { .. }) => COMPARISONS,
         Extension::Migration(_) => MIGRATIONS,
         Extension::Job { .. } => LONG_JOBS,
         Extension::CreateCopy(_)
@@ -176,7 +177,9 @@ fn notification_version(change: &NotificationChange) -> u32 {
 }
 
 fn global_version(restore: &GlobalRestore) -> u32 {
-    if restore.schedules.iter().any(|one| one.spec.properties.get(COPY_TO) == Some(&one.repository)) {
+    if restore.schedules.iter().any(|one| drills_a_share(&one.spec.properties)) {
+        COMPARISONS
+    } else if restore.schedules.iter().any(|one| one.spec.properties.get(COPY_TO) == Some(&one.repository)) {
         LOSSES
     } else if restore.schedules.iter().any(|one| one.spec.properties.contains_key(KEEP_AFTER_LOSS)) {
         RECOVERY_POINTS
@@ -191,6 +194,8 @@ fn global_version(restore: &GlobalRestore) -> u32 {
 
 fn schedule_version(change: &ScheduleChange) -> u32 {
     match change {
+        ScheduleChange::Create(spec) if drills_a_share(&spec.properties) => COMPARISONS,
+        ScheduleChange::Alter { properties, .. } if drills_a_share(properties) => COMPARISONS,
         ScheduleChange::Ledger(LedgerChange::ClaimGlobal { .. }) => CLAIMS,
         ScheduleChange::Alter { properties, .. } if properties.contains_key(REPOSITORY) => LOSSES,
         ScheduleChange::Create(spec) if spec.properties.contains_key(KEEP_AFTER_LOSS) => RECOVERY_POINTS,
@@ -215,6 +220,10 @@ fn schedule_version(change: &ScheduleChange) -> u32 {
         | ScheduleChange::NotStarted { .. }
         | ScheduleChange::Retained { .. } => INCREMENTAL,
     }
+}
+
+fn drills_a_share(properties: &BTreeMap<String, String>) -> bool {
+    properties.get(DRILL_SPACE_LIMIT).is_some_and(|limit| limit.ends_with('%'))
 }
 
 fn copies_or_drills(properties: &BTreeMap<String, String>) -> bool {

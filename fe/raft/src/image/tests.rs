@@ -567,4 +567,5 @@ mod rules_16;
 mod rules_17;
 mod rules_18;
 mod rules_19;
+mod rules_20;
 mod wrong_rows;

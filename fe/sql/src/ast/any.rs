@@ -1,5 +1,6 @@
 //! The open statement type, to which new statements are added.
 
+use super::checksum::{ChecksumTable, ConfirmComparison};
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
 use super::{DropSnapshot, Properties, Recover, RestoreLostTablets, SetAsideScope, Statement, TablePartitions};
@@ -71,6 +72,10 @@ pub enum AnyStatement {
         job: u64,
         properties: Properties,
     },
+    /// ADMIN CHECKSUM TABLE
+    Checksum(Vec<ChecksumTable>),
+    /// ADMIN CONFIRM COMPARISON
+    ConfirmComparison(ConfirmComparison),
 }
 
 impl AnyStatement {
@@ -88,6 +93,8 @@ impl AnyStatement {
             AnyStatement::RestoreLostTablets(statement) => statement.explain,
             AnyStatement::PauseJobs(_)
             | AnyStatement::AlterJob { .. }
+            | AnyStatement::Checksum(_)
+            | AnyStatement::ConfirmComparison(_)
             | AnyStatement::CompactTable(_)
             | AnyStatement::RecoverSetAside { .. }
             | AnyStatement::DismissSetAside(_)

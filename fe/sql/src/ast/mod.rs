@@ -5,6 +5,7 @@ mod any;
 mod attachment;
 mod backup;
 mod broker_load;
+mod checksum;
 mod clauses;
 mod cluster;
 mod cluster_recovery;
@@ -30,6 +31,7 @@ pub use backup::{
     RestoreDatabase, TableRef, Verify,
 };
 pub use broker_load::{BrokerLoad, FileGroup, LoadStatement};
+pub use checksum::{ChecksumPartition, ChecksumTable, ConfirmComparison};
 pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};
 pub use cluster::{AlterSystem, ClusterStatement, NodeConfig};
 pub use cluster_recovery::RestoreAll;

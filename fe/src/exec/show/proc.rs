@@ -67,6 +67,7 @@ pub(super) fn show(state: &State, backends: &Backends, path: &str) -> Result<Row
             state.backends.get(&id).ok_or_else(wrong)?;
             Ok(super::nodes::disks(&backends.status(id).unwrap_or_default()))
         }
+        ["standbys", name] => standbys::comparisons(state, name),
         ["standbys"] => Ok(standbys::show(state, coffer_stdx::time::now_ms())),
         ["statistic"] => Ok(statistic(state, backends)),
         ["cluster_health"] => Ok(names("name", &["tablet_health"])),

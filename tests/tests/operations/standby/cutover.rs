@@ -102,6 +102,10 @@ async fn a_killed_cutover_is_finished_by_the_next_run() -> Outcome {
             job_reaches(cluster, kind, state).await?;
             child.kill().await?;
             assert_eq!(is_writable(&pair.source).await?, !in_pause);
+            let health = pair.source.sql().query("SHOW PROC '/protection'").await?.remove(0);
+            let is_reported =
+                health.get("Verdict") == "AT_RISK" && health.get("Detail").contains("--repository r --database shop");
+            assert_eq!(is_reported, in_pause, "{health:?}");
             assert!(definition(&pair.target).await?.contains("\"standby\" = \"true\""));
             std::fs::remove_file(hold)?;
             cluster.sql().job_finished(&format!("SHOW {kind} FROM shop")).await?;
@@ -176,6 +180,42 @@ async fn a_target_with_the_same_versions_and_other_rows_is_not_opened() -> Outco
 
     pair.run(&["--cutover"], 0).await?;
     assert_eq!(target.scalar("SELECT id FROM shop.sales PARTITION (p01)").await?, "1");
+    Ok(())
+}
+
+/// The rows that a cutover's passes have compared.
+fn rows_read(pair: &Pair) -> anyhow::Result<u64> {
+    let report = pair.file("report.json")?;
+    Ok(report["passes"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|pass| pass["verified"]["rows_read"].as_u64())
+        .sum())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_reads_only_what_no_follower_has_found_equal() -> Outcome {
+    let pair = Pair::local().await?;
+    let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
+    let mut follower = pair.follow(&[])?;
+    assert_eq!(pair.next_pass().await?["verified"]["pending"], 0);
+    follower.kill().await?;
+    target.job_end("SHOW RESTORE FROM shop").await?;
+
+    // A difference is reported, and only a new comparison clears it.
+    let partitions = target.query("SHOW PROC '/standbys/shop'").await?;
+    let [id, key] = ["PartitionId", "Key"].map(|column| partitions[1].get(column));
+    assert_eq!([partitions[1].get("PartitionName"), partitions[1].get("EqualVersion")], ["p02", "2"]);
+    target.run(&format!("ADMIN CONFIRM COMPARISON FOR DATABASE shop ({id}, '{key}', 1, 'rows')")).await?;
+    let health = target.query("SHOW PROC '/protection'").await?.remove(0);
+    assert!(health.get("Verdict") == "AT_RISK" && health.get("Detail").contains("sales.p02"), "{health:?}");
+    assert!(pair.promote(&["--dry-run"]).await?.contains("sales.p02 differs"));
+
+    source.run("INSERT INTO shop.sales (id, day) VALUES (-1, '2024-01-01')").await?;
+    pair.run(&["--cutover"], 0).await?;
+    let doubted: u64 = source.scalar("SELECT count(*) FROM shop.sales PARTITION (p02)").await?.parse()?;
+    assert_eq!(rows_read(&pair)?, doubted + 1);
     Ok(())
 }
 

@@ -2,9 +2,9 @@
 
 use super::machine::Step;
 use super::report::VerifiedPass;
-use super::verify::{Catalog, Verified};
 use crate::migrate::live::link::{Link, alter};
 use crate::migrate::live::marks::MOVED_ADDRESS;
+use crate::migrate::live::verify::{Before, Goal, Verified};
 use coffer_stdx::{Error, Result};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -79,9 +79,10 @@ impl Member {
     }
 
     async fn verified_pass(&mut self, in_pause: bool) -> Result<()> {
-        let source = Catalog::read(&mut self.link.source, &self.link.request.database).await?;
+        let source = Before::read(&mut self.link).await?;
         let pass = self.link.pass().await?;
-        let verified = self.verified.round(&mut self.link, &source, in_pause).await?;
+        let verified =
+            self.verified.round(&mut self.link, &source, if in_pause { Goal::Final } else { Goal::CatchUp }).await?;
         let pass = VerifiedPass { pass, in_pause, verified };
         self.link.source.tell(&pass.line(self.passes.len() + 1));
         self.passes.push(pass);

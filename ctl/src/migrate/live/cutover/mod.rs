@@ -5,7 +5,6 @@ mod group;
 mod machine;
 mod member;
 mod report;
-mod verify;
 
 use super::admission::{self, Admission};
 use super::link::Link;

@@ -1,9 +1,9 @@
 //! Builds and formats the report of a cutover, without I/O.
 
 use super::machine::Outcome;
-use super::verify::Round;
 use crate::migrate::left_behind;
 use crate::migrate::live::pass::Pass;
+use crate::migrate::live::verify::Round;
 use crate::migrate::plan::{Request, merge_entries};
 use crate::migrate::protection::Protection;
 use crate::migrate::report::json;

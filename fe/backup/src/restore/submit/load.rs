@@ -79,6 +79,7 @@ pub(crate) async fn load_from<'a>(
     warnings.extend(select::nothing_excluded(&meta, objects, label));
     let past = is_whole_past.then(|| meta.clone());
     let (mut selected, selected_views) = select::select(meta, objects, label)?;
+    request.tablets.into_iter().for_each(|tablets| select::keep_tablets(&mut selected, tablets));
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
     let partitions = selected.iter().flat_map(|one| &one.table.partitions);
     context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;

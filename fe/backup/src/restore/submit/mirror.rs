@@ -124,7 +124,11 @@ impl Difference {
                 let Some(old) = old.filter(|old| is_placed && was(old).content == new.content && may_stay(old, meta))
                 else {
                     let earlier = old.filter(|old| is_earlier_version(was(old), new));
-                    found.pass.partitions.push((new.clone(), earlier.map(|old| old.id)));
+                    // A partition that is downloaded again has files that no comparison has read.
+                    let continued = earlier.filter(|old| was(old).version < new.version && may_stay(old, meta));
+                    let mut new = new.clone();
+                    new.compared = continued.and_then(|old| was(old).compared.clone());
+                    found.pass.partitions.push((new, earlier.map(|old| old.id)));
                     return true;
                 };
                 let name = if one.table.partition_columns.is_empty() { &one.name } else { &meta.name };

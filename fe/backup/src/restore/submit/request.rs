@@ -21,6 +21,7 @@ use coffer_repo::archive::Located;
 use coffer_repo::points::DatabasePoints;
 use coffer_repo::view::Scope;
 use futures::FutureExt;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// A RESTORE whose names are resolved.
@@ -38,6 +39,8 @@ pub struct RestoreRequest<'a> {
     pub(super) source: Option<&'a str>,
     pub(super) target: Target,
     pub(super) objects: &'a Objects,
+    /// For a drill: the only tablets of the `objects` to restore, by their ids in the snapshot.
+    pub(super) tablets: Option<&'a HashSet<u64>>,
     pub(super) properties: &'a Properties,
     pub(super) options: Options,
     pub(super) warnings: Vec<String>,
@@ -81,6 +84,7 @@ impl<'a> RestoreRequest<'a> {
             source: None,
             target: existing.map_or_else(|| Target::Missing(database.to_owned()), Target::Existing),
             listed: None,
+            tablets: None,
             objects,
             properties,
             options: properties::read(properties, context.config.job_timeout_s.get())?,
@@ -88,6 +92,11 @@ impl<'a> RestoreRequest<'a> {
             is_recovery: false,
             is_whole_past: false,
         })
+    }
+
+    /// Restores partitions with only these buckets. Their rows are then not where their hash says, so only a drill may.
+    pub(crate) fn of_tablets(self, tablets: &'a HashSet<u64>) -> RestoreRequest<'a> {
+        RestoreRequest { tablets: Some(tablets), ..self }
     }
 
     pub(crate) fn for_recovery(self, listing: &Listing, found: Found) -> RestoreRequest<'a> {
@@ -147,6 +156,7 @@ pub async fn by_label<'a>(
         source: statement.source.as_deref(),
         target,
         listed: None,
+        tablets: None,
         objects: &statement.objects,
         properties: &statement.properties,
         options,
@@ -201,6 +211,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         archived: Archived::of(listing, found.points, found.archived),
         target,
         listed: None,
+        tablets: None,
         objects: &statement.objects,
         properties: &statement.properties,
         options,

@@ -1,8 +1,10 @@
 //! Selects the tables and partitions that a RESTORE reads from a snapshot, and their new names. Pure.
 
+use coffer_fe_meta::catalog::table::COLOCATE_WITH;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::{Objects, TableRef};
 use coffer_repo::{LostPartitions, SnapshotMeta, TableMeta, ViewMeta};
+use std::collections::HashSet;
 
 /// A table of the snapshot with the partitions to restore, and the name it gets.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,6 +65,14 @@ pub fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Result<(Vec
         return Err(Error::invalid(format!("nothing of snapshot {label} is left to restore; check ON and EXCLUDE")));
     }
     Ok((tables, views))
+}
+
+/// Removes all other tablets. Partitions with fewer buckets fit no colocation group.
+pub(super) fn keep_tablets(selected: &mut [Selected], tablets: &HashSet<u64>) {
+    for Selected { table, .. } in selected {
+        table.properties.remove(COLOCATE_WITH);
+        table.partitions.iter_mut().for_each(|partition| partition.tablets.retain(|id| tablets.contains(id)));
+    }
 }
 
 fn select_view(view: &ViewMeta, named: &TableRef) -> Result<SelectedView> {

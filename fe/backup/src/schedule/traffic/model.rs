@@ -5,6 +5,7 @@
 
 use super::change::Change;
 use crate::schedule::policy::Period;
+use crate::schedule::properties::share_of;
 
 pub(super) const DAY_MS: f64 = 86_400_000.0;
 pub(super) const MONTH_MS: f64 = 30.0 * DAY_MS;
@@ -47,6 +48,8 @@ pub(super) struct Archive {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Drills {
     pub(super) every_ms: u64,
+    /// The millionths of a database that one drill restores, instead of `max_bytes`.
+    pub(super) share: Option<u32>,
     /// The most that one drill restores.
     pub(super) max_bytes: u64,
 }
@@ -173,7 +176,9 @@ pub(super) fn month(settings: &Settings, retention: Retention<'_>, databases: &[
                 sum.stored += size * (1.0 - reach_ms / pass_ms).max(0.0);
             }
         }
-        let drilled = settings.drills.map_or(0, |drills| drills.max_bytes.min(database.bytes));
+        let drilled = settings.drills.map_or(0, |drills| {
+            drills.share.map_or(drills.max_bytes.min(database.bytes), |share| share_of(database.bytes, share))
+        });
         sum.drills += settings.drills_per_database() * drilled as f64;
     }
     Month { verification: settings.passes() * sum.stored + sum.read_ahead, ..sum }

@@ -162,8 +162,14 @@ impl Inputs<'_> {
         let text = format!(
             "{} of each database, of up to {} each, {}",
             counted(self.settings.drills_per_database(), "drill", "drills"),
-            size(drills.max_bytes as f64),
-            if self.has_drill_limit { "by drill_space_limit" } else { "by the backends' free space" }
+            drills
+                .share
+                .map_or(size(drills.max_bytes as f64), |share| format!("{}%", number(f64::from(share) / 10_000.0))),
+            if self.has_drill_limit || drills.share.is_some() {
+                "by drill_space_limit"
+            } else {
+                "by the backends' free space"
+            }
         );
         ("DRILL", NOTHING, Amount { bytes: month.drills, is_known: true }, text)
     }

@@ -88,7 +88,11 @@ async fn settings(context: &Context, schedule: &Schedule, options: &Options) -> 
     let archive =
         Archive { retention_ms: segments::retention_ms(schedule)?, is_promised: promise_ms(schedule).is_some() };
     let drills = match options.drill_every_ms {
-        Some(every_ms) => Some(Drills { every_ms, max_bytes: context.drill_space(options.drill_space_limit).await? }),
+        Some(every_ms) => Some(Drills {
+            every_ms,
+            share: options.drill_share,
+            max_bytes: context.drill_space(options.drill_space_limit).await?,
+        }),
         None => None,
     };
     Ok(Settings {

@@ -51,7 +51,7 @@ fn recommended(bytes: u64) -> Inputs<'static> {
     inputs.settings.interval_ms = HOUR;
     inputs.settings.archive = Some(Archive { retention_ms: 7 * DAY, is_promised: true });
     inputs.settings.verify_every_ms = Some(7 * DAY);
-    inputs.settings.drills = Some(Drills { every_ms: DAY, max_bytes: 50 * TB });
+    inputs.settings.drills = Some(Drills { every_ms: DAY, share: None, max_bytes: 50 * TB });
     let second = Some(place(Role::Copy, &[(Period::Day, 30)]));
     Inputs { databases: vec![database(bytes, bytes / 20)], second, ..inputs }
 }
@@ -109,7 +109,7 @@ fn the_manual_has_the_figures_of_the_settings_that_it_recommends() {
     let mut large = recommended(50 * TB);
     large.settings.archive = Some(Archive { retention_ms: 2 * DAY, is_promised: true });
     large.settings.verify_every_ms = Some(14 * DAY);
-    large.settings.drills = Some(Drills { every_ms: 7 * DAY, max_bytes: TB });
+    large.settings.drills = Some(Drills { every_ms: 7 * DAY, share: None, max_bytes: TB });
     // 30 / 14 passes over 50 + 35 + 5 and over 50 + 75 + 5, and 150 of new data in each.
     assert_eq!(table(&large, TB)[3..6], ["safe VERIFY 0 343", "safe DRILL 0 4", "safe TOTAL 150 497"]);
     assert_eq!(table(&large, TB)[7..], ["offsite VERIFY 0 429", "offsite DRILL 0 4", "offsite TOTAL 150 433"]);
@@ -200,7 +200,7 @@ fn a_repository_stores_the_changes_that_its_rules_reach() {
 fn the_limit_of_a_drill_applies_to_each_of_a_thousand_databases() {
     let mut inputs = daily(&[]);
     inputs.databases = [vec![database(GB, 0); 999], vec![database(TB, 0)]].concat();
-    inputs.settings.drills = Some(Drills { every_ms: 10 * DAY, max_bytes: 101 * GB });
+    inputs.settings.drills = Some(Drills { every_ms: 10 * DAY, share: None, max_bytes: 101 * GB });
     assert_eq!(table(&inputs, GB)[4], "safe DRILL 0 3300");
 }
 

@@ -9,7 +9,7 @@ use coffer_fe_meta::command::{Extension, MigrationChange, NewRestore};
 use coffer_fe_meta::definition::Definition;
 use coffer_proto::ids::{JobId, TabletId};
 
-fn sample_with_standby() -> State {
+pub(super) fn sample_with_standby() -> State {
     let mut state = State { rules: feature_version::MIGRATIONS, ..sample() };
     let (db, owner) =
         (state.database("empty").unwrap().id, BTreeMap::from([(STANDBY_OWNER.to_owned(), "o".to_owned())]));

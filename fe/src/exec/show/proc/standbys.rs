@@ -1,8 +1,10 @@
-//! SHOW PROC `/standbys`: how far each standby database lags behind its source. Pure.
+//! SHOW PROC `/standbys`: how far each standby database lags behind its source, and what was compared. Pure.
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::status::migration::Lag;
 use coffer_fe_meta::catalog::database::STANDBY_SNAPSHOT;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::feature_version::COMPARISONS;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
 
@@ -20,6 +22,34 @@ pub(super) fn show(state: &State, now_ms: u64) -> RowSet {
         ]);
     }
     set
+}
+
+/// One row for each partition of the standby `name`.
+pub(super) fn comparisons(state: &State, name: &str) -> Result<RowSet> {
+    if state.rules < COMPARISONS {
+        return Err(Error::not_supported(
+            "Comparisons are recorded once all frontends are upgraded; see SHOW FRONTENDS",
+        ));
+    }
+    let mut set =
+        RowSet::new(["TableName", "PartitionName", "PartitionId", "Version", "EqualVersion", "Differences", "Key"]);
+    let database = state.database(name)?;
+    let mirror = state.extensions().migrations.standbys.get(&database.id);
+    for table in database.tables.values().filter(|_| database.is_standby()) {
+        for partition in table.partitions.values() {
+            let found = mirror.and_then(|mirror| mirror.comparison(partition));
+            set.rows.push(vec![
+                Some(table.name.clone()),
+                Some(partition.name.clone()),
+                Some(partition.id.to_string()),
+                Some(partition.visible_version.to_string()),
+                found.map(|found| found.version.to_string()),
+                found.map(|found| found.differences.clone()),
+                found.map(|found| found.key.clone()),
+            ]);
+        }
+    }
+    Ok(set)
 }
 
 #[cfg(test)]
