@@ -69,8 +69,8 @@ async fn a_cutover_waits_for_open_loads_and_rolls_back_when_it_cannot_finish() -
     let compared: Vec<u64> = passes.iter().filter_map(|pass| pass["verified"]["rows_read"].as_u64()).collect();
     assert_eq!(
         (compared[0], compared[compared.len() - 1]),
-        (FIRST_ROWS, 10),
-        "the pause reads only new rows: {report}"
+        (0, 10),
+        "a repeated attempt and the pause read only new rows: {report}"
     );
     assert_eq!(
         load(pair.target.frontend(), "open").send(csv(1, FIRST_ROWS, 10)).await?["Status"],
