@@ -40,6 +40,7 @@ RESTORE = Job("RESTORE SNAPSHOT shop.whole FROM safe", "SHOW BRIEF RESTORE FROM 
 def fill(cluster: Cluster, mib: int) -> Table:
     loads = mib // LOAD_MIB + 1
     large = round(loads * LARGE_SHARE)
+    cluster.begin("loads and compaction")
     cluster.sql("CREATE DATABASE shop")
     table = Table(cluster, "facts", loads - large + 1)
     with ThreadPoolExecutor(BULK_WRITERS) as pool:
@@ -79,6 +80,7 @@ def under_faults(cluster: Cluster, job: Job, size: int, rate: int) -> int:
             require(False, f"job {VICTIMS.index(victim) + 1} ended too early, with {status}. After a timeout, lower --rate")
         return counted() >= wanted
 
+    cluster.begin(f"{job.statement.split()[0]} under faults")
     moved, timeout_s = -counted(), size // rate // TIMEOUTS_FOR_ALL
     cluster.sql(f'ALTER REPOSITORY safe SET PROPERTIES ("max_bytes_per_second" = "{rate}")')
     for victim in VICTIMS:
