@@ -3,6 +3,7 @@
 use crate::metrics::Metrics;
 use crate::scan::read::Scan;
 use crate::tablet::TabletStore;
+use crate::tablet::layout::meta_file;
 use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::rowset::from_arrow;
 use crate::task::blocking;
@@ -42,6 +43,11 @@ struct Wanted {
 }
 
 impl Wanted {
+    /// Whether only the rows after some version are read.
+    fn is_incremental(&self) -> bool {
+        self.scan.ticket.as_ref().is_some_and(|ticket| ticket.after_version > 0)
+    }
+
     fn open(&self, store: &Arc<TabletStore>) -> Result<Scan> {
         Scan::open(
             store,
@@ -51,7 +57,7 @@ impl Wanted {
 
     /// Keeps the version's files until the result is dropped. An open scan would also hold a copy of the tablet's meta.
     fn pin(&self, store: &Arc<TabletStore>) -> Result<impl Send + use<>> {
-        if self.scan.ticket.as_ref().is_some_and(|ticket| ticket.after_version > 0) {
+        if self.is_incremental() {
             // A caller that has to fall back to all versions learns so before anything is read.
             self.open(store)?;
         }
@@ -106,9 +112,31 @@ impl ChecksumService {
         Ok(())
     }
 
+    /// The caller relies on an earlier reading of the older rows. So a file is verified again if it is missing, has another
+    /// size, or was written after the tablet's meta. Damage that leaves no such trace is for the scrub to find. Blocking.
+    fn check_unread_files(&self, wanted: v1::TabletVersion) -> Result<()> {
+        let tablet = self.store.find(wanted.tablet_id)?;
+        let ((meta, _pin), dir) = (tablet.pinned(wanted.version, |_| true)?, tablet.dir());
+        let written = std::fs::metadata(meta_file(&dir)).and_then(|stat| stat.modified()).ok();
+        for file in meta.files() {
+            let stat = std::fs::metadata(dir.join(&file.name)).ok().filter(|stat| stat.len() == file.bytes);
+            if stat
+                .and_then(|stat| stat.modified().ok())
+                .zip(written)
+                .is_none_or(|(modified, written)| modified > written)
+            {
+                self.store.check_file(&tablet, file)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Blocking.
     fn read(&self, wanted: &Wanted, replies: &Replies) -> Result<Sums> {
         let columns = wanted.scan.ticket.as_ref().map_or(0, |ticket| ticket.columns.len());
+        if wanted.is_incremental() {
+            self.check_unread_files(wanted.tablet)?;
+        }
         let (mut scan, mut sums) = (wanted.open(&self.store)?, Sums::new(columns));
         while let Some(batch) = scan.next_batch()? {
             if replies.is_closed() {

@@ -3,7 +3,7 @@
 use super::check::PackContents;
 use crate::format::health::Drilled;
 use crate::format::info::SnapshotInfo;
-use crate::read::health::Health;
+use crate::read::health::{Health, Wanted};
 use crate::repository::Repository;
 use coffer_stdx::Result;
 use futures::future::BoxFuture;
@@ -16,7 +16,7 @@ const BYTES_PER_RECORD: u64 = 64 << 10;
 
 impl Repository {
     /// Records that every file of the partitions with these ids has been downloaded and checked since `since_ms`. If those
-    /// are all, the snapshot is verified once both copies of its manifests have been read too.
+    /// and the ones of earlier drills are all, the snapshot is verified once both copies of its manifests have been read too.
     pub fn record_drill<'a>(
         &'a self,
         info: &'a SnapshotInfo,
@@ -25,8 +25,17 @@ impl Repository {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let all = BTreeSet::from_iter(info.tables.iter().flat_map(|table| &table.partitions).map(|one| one.id));
-            let is_whole = all.is_subset(partitions) && self.has_intact_layers(info).await?;
-            let (id, mut health) = (info.id()?, Health::default());
+            let (id, mut health, drilled) = (info.id()?, Health::default(), Drilled::of(&all, partitions, since_ms));
+            let mut read_ms = all.is_subset(partitions).then_some(since_ms);
+            if read_ms.is_none() {
+                let mut known = self.recorded_health(Wanted::Only(&[id.clone()].into())).await?;
+                let mut together = known.drilled.remove(&id).unwrap_or_default();
+                together.merge(drilled.clone());
+                read_ms = all.iter().map(|partition| together.read_ms(*partition)).min().flatten();
+            }
+            if read_ms.is_some() && !self.has_intact_layers(info).await? {
+                read_ms = None;
+            }
             let records = self.list_small(&self.layout.health_records()).await?;
             let more = records.iter().map(|one| one.bytes / BYTES_PER_RECORD).max().unwrap_or(0);
             if records.len() >= MAX_HEALTH_RECORDS + more as usize {
@@ -36,10 +45,9 @@ impl Repository {
             }
             let known = health.snapshots.entry(id.clone()).or_default();
             known.checked_ms = known.checked_ms.max(since_ms);
-            if is_whole {
-                known.verified_ms = known.verified_ms.max(since_ms);
-            } else {
-                health.drilled.entry(id).or_default().merge(Drilled::of(&all, partitions, since_ms));
+            known.verified_ms = known.verified_ms.max(read_ms.unwrap_or(0));
+            if read_ms != Some(since_ms) {
+                health.drilled.entry(id).or_default().merge(drilled);
             }
             self.write_health(&mut health).await
         })

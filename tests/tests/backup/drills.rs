@@ -148,7 +148,10 @@ async fn drills_rotate_through_partitions_within_their_space_limit() -> Outcome 
         ensure!(turns.eq(["1", "2", "1"].map(|rows| (["[OK]", rows, rows], "50%"))), "{jobs:?}");
         Ok(())
     })
-    .await
+    .await?;
+    let snapshots = db.sql().query("SHOW SNAPSHOT ON d").await?;
+    assert!(snapshots.iter().all(|one| one.get("LastVerified").starts_with("20")), "{snapshots:?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,6 +172,7 @@ async fn a_large_partition_is_drilled_some_tablets_at_a_time_and_health_has_the_
     let jobs = db.sql().query("SHOW VERIFY WHERE Schedule = 'd'").await?;
     let rows = jobs[..3].iter().map(|job| number(job, "RowsCompared")).collect::<Result<Vec<_>>>()?;
     assert!(rows.iter().sum::<u64>() == 120 && rows.iter().all(|rows| *rows < 60), "{jobs:?}");
+    assert!(jobs[0].get("Sample").starts_with('3'), "a third of the bytes: {jobs:?}");
     Ok(())
 }
 

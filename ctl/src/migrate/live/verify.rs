@@ -11,7 +11,7 @@ use crate::migrate::compare::differences;
 use crate::migrate::plan::Partition;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -108,6 +108,10 @@ pub(super) struct Verified {
     is_kept: bool,
     /// When this process last found a difference, by key.
     differed: BTreeMap<String, Instant>,
+    /// The keys that have differed once in a follower. DDL since the backup may be the cause, so the next pass decides.
+    suspected: BTreeSet<String>,
+    /// Whether a cutover has checked the files of the partitions that it does not read.
+    has_checked_files: bool,
 }
 
 impl Verified {
@@ -122,6 +126,9 @@ impl Verified {
         self.is_kept = kept.is_some();
         self.known = kept.unwrap_or_else(|| std::mem::take(&mut self.known));
         let (due, mut round) = self.plan(source, &target, goal);
+        if goal == Goal::CatchUp && !self.has_checked_files {
+            self.check_files(link, &target).boxed().await?;
+        }
         let compared = self.compare_all(link, steps(due, goal), goal, &mut round).boxed().await;
         match compared::differing(self.known.values()) {
             Some(text) => Err(Error::corrupt(format!(
@@ -132,6 +139,26 @@ impl Verified {
             }
             None => compared.map(|()| round),
         }
+    }
+
+    /// Fails if a partition that an earlier process has compared has since lost a file, or has a changed one. The backend
+    /// then reports its replica as bad, so that the next pass downloads it again.
+    async fn check_files(&mut self, link: &mut Link, target: &Catalog) -> Result<()> {
+        let (compared, mut spans) = (BTreeSet::from_iter(self.known.values().map(|one| one.partition_id)), Vec::new());
+        for (table, copy) in &target.tables {
+            for (partition, one) in copy.partitions.iter().filter(|(_, one)| compared.contains(&one.id)) {
+                spans.push(Span {
+                    table,
+                    columns: &[],
+                    partition,
+                    version: Some(one.version),
+                    after: Some(one.version),
+                });
+            }
+        }
+        checksums::of(&mut link.target, &link.request.database, &spans).await?;
+        self.has_checked_files = true;
+        Ok(())
     }
 
     /// The partitions to read. Forgets the results that no longer apply.
@@ -191,7 +218,7 @@ impl Verified {
             match read(link, &step).boxed().await {
                 Ok(results) => {
                     has_read_whole |= step.iter().any(|one| one.is_whole);
-                    self.settle(link, step.into_iter().zip(results).collect(), round, &mut again).await?;
+                    self.settle(link, step.into_iter().zip(results).collect(), goal, round, &mut again).await?;
                 }
                 Err(error) if error.kind().is_transient() => return Err(error),
                 Err(_) if step.len() > 1 => {
@@ -223,6 +250,7 @@ impl Verified {
         &mut self,
         link: &mut Link,
         results: Vec<(Due<'a>, Option<Found>)>,
+        goal: Goal,
         round: &mut Round,
         again: &mut Vec<Due<'a>>,
     ) -> Result<()> {
@@ -230,13 +258,16 @@ impl Verified {
         for (due, found) in results {
             let Some(Found { rows, differences }) = found else { continue };
             if differences.is_empty() {
+                self.suspected.remove(&due.key);
                 (round.partitions, round.pending, round.rows_read) =
                     (round.partitions + 1, round.pending - 1, round.rows_read + rows);
             } else if due.is_whole {
                 if source.is_none() {
                     source = Some(Catalog::read(&mut link.source, name).await?);
                 }
-                if source.as_ref().and_then(|source| due.unchanged(source)).is_none() {
+                if source.as_ref().and_then(|source| due.unchanged(source)).is_none()
+                    || matches!(goal, Goal::Follow { .. }) && self.suspected.insert(due.key.clone())
+                {
                     continue;
                 }
                 self.differed.insert(due.key.clone(), Instant::now());

@@ -8,8 +8,9 @@ use coffer_fe_meta::error::{unknown_column, unknown_partition};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{ChecksumPartition, ChecksumTable};
 use coffer_proto::ids::PartitionId;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_table::checksum::Sums;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +58,12 @@ pub async fn of_tables(
     progress(done, tablets);
     let add = |read: usize, _, sums: Result<Sums>| {
         let result = &mut results[owners[read]];
-        result.sums.add(&sums.map_err(|error| error.while_doing(&failed(result)))?);
+        let explain = |error: Error| match reads[read].after_version {
+            1.. if error.kind() == ErrorKind::Conflict => error.while_doing(&format!("{} with AFTER", failed(result))),
+            _ => error.while_doing(&failed(result)),
+        };
+        let sums = sums.map_err(explain)?;
+        result.sums.add(&sums);
         done += 1;
         progress(done, tablets);
         Ok(())
@@ -114,7 +120,14 @@ impl Plan {
         let all = &table.schema.columns;
         if !asked.is_empty() {
             let find = |name: &String| table.schema.index_of(name).ok_or_else(|| unknown_column(name, &table.name));
-            return asked.iter().map(|name| find(name).map(|at| all[at].name.clone())).collect();
+            let positions = asked.iter().map(find).collect::<Result<Vec<_>>>()?;
+            if BTreeSet::from_iter(&positions).len() < positions.len() {
+                return Err(Error::invalid(format!(
+                    "Cannot compute the checksums of table '{}': a column is named twice",
+                    table.name
+                )));
+            }
+            return Ok(positions.into_iter().map(|at| all[at].name.clone()).collect());
         }
         let inexact = Vec::from_iter(all.iter().filter(|column| is_inexact(column)).map(|column| column.name.as_str()));
         if !inexact.is_empty() {
@@ -134,7 +147,7 @@ impl Plan {
     }
 
     fn add_read(&mut self, columns: &Arc<Columns>, partition: &Partition, version: u64, after: u64) -> Result<()> {
-        if version > FIRST_VERSION.max(after) {
+        if version > FIRST_VERSION {
             let mut read = Read::new(Arc::clone(columns), partition, version);
             read.after_version = after;
             self.tablets += read.tablets.len();

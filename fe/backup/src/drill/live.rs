@@ -1,7 +1,7 @@
 //! The checksums that the live tablets had at the version that was backed up.
 //!
-//! They are computed before a batch is restored, and kept. Those of a partition that is being loaded are computed at the
-//! start of the drill, because compaction may merge its version away long before its batch comes.
+//! They are computed before a batch is restored, and kept. Those of a partition that is being loaded are computed at
+//! once, because compaction may merge its version away long before its batch comes.
 
 use super::batch::Part;
 use crate::checksums::{self, Columns, Read, is_inexact};
@@ -13,12 +13,14 @@ use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
 use coffer_repo::SnapshotInfo;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Column, ColumnType, Schema};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How often a partition is read if DDL keeps changing its live table.
 const MAX_ATTEMPTS: usize = 3;
+/// How often a drill looks for new loads. A backend keeps replaced files for much longer.
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A tablet's rows, and the checksum over them.
 pub(super) type Sum = (u64, u64);
@@ -88,13 +90,8 @@ impl LiveSums {
         batch: &[Part<'a>],
         later: &[Part<'a>],
     ) -> Result<Vec<Result<Expected, Missing>>> {
-        let state = context.meta.view(State::clone);
-        let is_loaded = |part: &&Part<'_>| {
-            let live = find(&state, source.repository, source.info, **part);
-            live.is_ok_and(|(_, live)| live.committed_version > part.partition.visible_version)
-        };
-        let mut parts = Vec::from_iter(batch.iter().chain(later.iter().filter(is_loaded)).map(|part| (*part, None)));
-        drop(state);
+        let loaded = loaded(&context.meta.view(State::clone), source, later);
+        let mut parts = Vec::from_iter(batch.iter().chain(&loaded).map(|part| (*part, None)));
         for _ in 0..MAX_ATTEMPTS {
             let open = parts.iter_mut().filter(|(part, missing)| match missing {
                 None => self.get(*part).is_none(),
@@ -105,6 +102,20 @@ impl LiveSums {
         let result =
             |(part, missing): (Part<'_>, Option<Missing>)| self.get(part).ok_or(missing.unwrap_or(Missing::Overtaken));
         Ok(parts.into_iter().take(batch.len()).map(result).collect())
+    }
+
+    /// Keeps the checksums of each of the `later` parts as soon as it has had a load. Returns only an error.
+    pub(super) async fn watch(&self, context: &Context, source: Source<'_>, later: &[Part<'_>]) -> Error {
+        let mut idle = later.to_vec();
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            let loaded = loaded(&context.meta.view(State::clone), source, &idle);
+            if let Err(error) = self.expect(context, source, &loaded, &[]).await {
+                return error;
+            }
+            let tried = HashSet::<_>::from_iter(loaded.iter().map(|part| part.start()));
+            idle.retain(|part| !tried.contains(&part.start()));
+        }
     }
 
     /// Keeps the checksums of each part, or says why there are none.
@@ -164,6 +175,15 @@ impl LiveSums {
     fn lock(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The parts whose live partition has had a load since the backup.
+fn loaded<'a>(state: &State, source: Source<'_>, parts: &[Part<'a>]) -> Vec<Part<'a>> {
+    let is_loaded = |part: &Part<'_>| {
+        let live = find(state, source.repository, source.info, *part);
+        live.is_ok_and(|(_, live)| live.committed_version > part.partition.visible_version)
+    };
+    parts.iter().copied().filter(is_loaded).collect()
 }
 
 /// The columns that can be compared: their names in the snapshot, and how to read them in the live table.

@@ -134,6 +134,7 @@ impl<'a> Runner<'a> {
         let budget = drill.detail.share.map_or(space, |share| share_of(drill.snapshot_bytes, share));
         let planned = batch::take(&mut queue, budget, max_tablets);
         (drill.planned_partitions, drill.planned_bytes) = (partitions(&planned), batch::bytes(&planned));
+        drill.detail.divides_partition = planned.iter().any(|part| part.tablets().len() < part.partition.tablets.len());
         planned.into()
     }
 
@@ -173,6 +174,7 @@ impl<'a> Runner<'a> {
         if let Some(first) = queue.front().filter(|_| self.drill.faults == 0) {
             self.drill.uncompared.insert(OUT_OF_TIME.to_owned(), (left, format!("{}.{}", info.database, first.name())));
         }
+        self.drill.detail.divides_partition |= queue.iter().any(|part| part.first_bucket > 0);
         let untouched = partitions(queue.iter().filter(|part| part.first_bucket == 0));
         self.drill.planned_partitions = self.drill.planned_partitions.saturating_sub(untouched).max(1);
         self.drill.planned_bytes = self.drill.planned_bytes.saturating_sub(batch::bytes(queue));
@@ -329,7 +331,12 @@ impl<'a> Runner<'a> {
         let source = Source { repository: self.job.spec.repository, info };
         let expected = self.shared.live.expect(self.context, source, batch, later).boxed().await?;
         let begun = Instant::now();
-        match hidden::restore(self.context, self.job, info.id()?, batch).await {
+        let restored = tokio::select! {
+            biased;
+            restored = hidden::restore(self.context, self.job, info.id()?, batch).boxed() => restored,
+            error = self.shared.live.watch(self.context, source, later).boxed() => return Err(error),
+        };
+        match restored {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
                 batch.iter().take(1).for_each(|part| self.note_faulty(*part));
                 self.fault(info.label.clone(), None, error.to_string());

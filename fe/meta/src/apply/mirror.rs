@@ -40,7 +40,9 @@ pub(super) fn switch(
     for (target, source) in targets.into_iter().zip(&pass.tables) {
         let mut table = Table { created_ms: now_ms, ..target.table };
         let brought = std::mem::take(&mut table.partitions);
+        let mut is_altered = false;
         if let Some(old) = target.into.and_then(|id| database.tables.remove(&id)) {
+            is_altered = old.schema != table.schema;
             (table.created_ms, table.partitions) = (old.created_ms, old.partitions);
         }
         for id in Vec::from_iter(table.partitions.keys().copied()) {
@@ -56,6 +58,10 @@ pub(super) fn switch(
             partition.visible_ms = now_ms;
             mirror.partitions.insert(partition.id, source.clone());
             table.partitions.insert(partition.id, partition);
+        }
+        // The same files may now give other rows, as after a column was dropped and added again.
+        for id in table.partitions.keys().filter(|_| is_altered) {
+            mirror.partitions.get_mut(id).into_iter().for_each(|known| known.compared = None);
         }
         mirror.tables.insert(table.id, *source);
         database.tables.insert(table.id, table);

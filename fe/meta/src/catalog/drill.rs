@@ -88,6 +88,8 @@ pub struct DrillDetail {
     pub running_bytes: u64,
     /// The bytes restored since the drill has passed the snapshot's last tablet, if it has.
     pub bytes_after_end: Option<u64>,
+    /// Whether the drill restores only some tablets of a partition.
+    pub divides_partition: bool,
     /// The bytes of the tablets that are each larger than the drill's limit.
     pub oversized_bytes: u64,
 }

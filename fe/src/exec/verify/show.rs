@@ -121,9 +121,12 @@ fn warnings_so_far(drill: &Drill) -> Vec<String> {
     drill.warnings().into_iter().chain(unmarked).collect()
 }
 
-/// The share of the snapshot's partitions that a drill restores.
+/// The share of the snapshot's partitions that a drill restores, or of its bytes if it divides a partition.
 fn drilled_share(drill: &Drill) -> Share {
-    let parts = (drill.planned_partitions * 1_000_000).checked_div(drill.snapshot_partitions);
+    let parts = match drill.detail.divides_partition {
+        true => Some(((drill.planned_bytes as f64 * 1e6 / drill.snapshot_bytes.max(1) as f64) as u64).max(1)),
+        false => (drill.planned_partitions * 1_000_000).checked_div(drill.snapshot_partitions),
+    };
     parts.map_or(Share::All, |parts| Share::Sample { parts_per_million: parts as u32, salt: 0 })
 }
 

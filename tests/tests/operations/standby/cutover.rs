@@ -220,6 +220,38 @@ async fn a_cutover_reads_only_what_no_follower_has_found_equal() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_does_not_rely_on_comparisons_of_changed_files_or_columns() -> Outcome {
+    let pair = Pair::local().await?;
+    let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
+    for table in ["rotten", "missing", "altered"] {
+        source.run(&format!("CREATE TABLE shop.{table} (k INT, w INT) DUPLICATE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 1 PROPERTIES ('replication_num' = '1')")).await?;
+        source.run(&format!("INSERT INTO shop.{table} VALUES (1, 2)")).await?;
+    }
+    let mut follower = pair.follow(&[])?;
+    pair.next_pass().await?;
+    follower.kill().await?;
+    target.job_end("SHOW RESTORE FROM shop").await?;
+    source.run("ALTER TABLE shop.altered DROP COLUMN w").await?;
+    source.run("ALTER TABLE shop.altered ADD COLUMN w INT").await?;
+    for table in ["rotten", "missing"] {
+        let tablet = target.query(&format!("SHOW TABLETS FROM shop.{table}")).await?.remove(0);
+        let mut files = std::fs::read_dir(tablet.get("Path"))?.flatten().map(|entry| entry.path());
+        let file = files.find(|path| path.extension().is_some_and(|end| end == "parquet")).context("no file")?;
+        match table {
+            "rotten" => std::fs::write(&file, vec![0; std::fs::read(&file)?.len()])?,
+            _ => std::fs::remove_file(file)?,
+        }
+    }
+    pair.run(&["--cutover"], 0).await?;
+    assert_eq!(rows_read(&pair)?, 3);
+    assert_eq!(
+        target.scalar("SELECT sum(w) FROM (SELECT w FROM shop.rotten UNION ALL SELECT w FROM shop.missing) t").await?,
+        "4"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> Outcome {
     let pair = Pair::local().await?;
     let (mut source, mut target, address) = (pair.source.sql(), pair.target.sql(), &pair.target.frontend().mysql);

@@ -46,7 +46,13 @@ impl Operator<'_> {
         for path in [pack, &mirror_of(pack)] {
             self.world.flip(plan.repository, path, FIRST_LAYER_BYTE);
         }
+        // An incremental backup would meet the damage in its base, before retention has to find it.
+        let set_type = async |kind: &str| {
+            self.insist(&format!("ALTER BACKUP SCHEDULE {} SET ('type' = '{kind}')", plan.name)).await
+        };
+        set_type("full").await?;
         self.run_plan(plan).await?;
+        set_type("incremental").await?;
         ensure!(self.reread(oldest).is_whole(), "retention: {oldest} is gone although its successor has lost {pack}");
         Check::LayersRechecked.passed();
         Ok(pack.to_owned())
