@@ -32,10 +32,11 @@ impl Columns {
         Ok(Arc::new(Columns { db, table: table.id, schema: table.schema.clone(), schema_json, names, row_columns }))
     }
 
-    /// Whether the table still has the definition with which it was read. If not, a compaction may have changed its files
-    /// to another one meanwhile, and the checksums prove nothing.
+    /// Whether the table still has the columns with which it was read. If not, a compaction may have rewritten its
+    /// files with others meanwhile, and the checksums prove nothing.
     pub(crate) fn is_current(&self, state: &State) -> bool {
-        state.table_by_id(self.db, self.table).is_some_and(|(_, table)| table.schema == self.schema)
+        let is_same = |now: &Schema| now.columns == self.schema.columns && now.past.changes == self.schema.past.changes;
+        state.table_by_id(self.db, self.table).is_some_and(|(_, table)| is_same(&table.schema))
     }
 }
 

@@ -42,7 +42,9 @@ pub(super) fn switch(
         let brought = std::mem::take(&mut table.partitions);
         let mut is_altered = false;
         if let Some(old) = target.into.and_then(|id| database.tables.remove(&id)) {
-            is_altered = old.schema != table.schema;
+            let (before, after) = (&old.schema.past, &table.schema.past);
+            is_altered =
+                (before.changes, &before.columns, &before.retired) != (after.changes, &after.columns, &after.retired);
             (table.created_ms, table.partitions) = (old.created_ms, old.partitions);
         }
         for id in Vec::from_iter(table.partitions.keys().copied()) {

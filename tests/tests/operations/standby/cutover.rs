@@ -231,6 +231,7 @@ async fn a_cutover_does_not_rely_on_comparisons_of_changed_files_or_columns() ->
     pair.next_pass().await?;
     follower.kill().await?;
     target.job_end("SHOW RESTORE FROM shop").await?;
+    source.job_end("SHOW BACKUP FROM shop").await?;
     source.run("ALTER TABLE shop.altered DROP COLUMN w").await?;
     source.run("ALTER TABLE shop.altered ADD COLUMN w INT").await?;
     for table in ["rotten", "missing"] {
