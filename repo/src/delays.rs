@@ -31,13 +31,13 @@ pub(crate) const GLOBAL_LEASE_MS: u64 = 600_000;
 /// marker, and the copy were killed after writing the info, nobody would check that snapshot's objects and lock.
 pub(crate) const SETTLED_MS: u64 = DAY_MS;
 
-/// How long a write may be on its way. Other jobs leave a rewrite marker that long, and the lease of a global backup that has
-/// stored nothing yet.
+/// How long a write may be on its way. Other jobs leave a rewrite marker that long, and the lease of a copy or a global
+/// backup whose meta has not arrived.
 ///
 /// A repair writes the marker and begins to upload a pack. A verification meanwhile finds the old version locked. If it deleted
 /// the marker, and the repair were killed after the upload, the new version would stay unlocked.
 ///
-/// A leader dies while it writes a global snapshot's meta, and the storage applies that write late. If a prune had deleted the
+/// A leader dies or freezes while it writes such a meta, and the storage applies that write late. If a prune had deleted the
 /// expired lease meanwhile, the meta would count as a snapshot that has lost its info.
 pub(crate) const MAX_WRITE_MS: u64 = DAY_MS;
 

@@ -112,11 +112,13 @@ impl FoundLease {
         of_backup.chain(self.copying.prefixes.iter().copied())
     }
 
-    /// The snapshot of a global backup whose last write may still be on its way. Other jobs have a leader that cleans up again.
-    pub(crate) fn awaited(&self, now_ms: u64) -> Option<&SnapshotId> {
-        let lease = self.content.as_ref().ok().filter(|lease| lease.holder.starts_with(GLOBAL_BACKUP))?;
+    /// The snapshots of a copy or a global backup whose meta may still be on its way, for example from a frozen leader. Other
+    /// backups have a leader that cleans up again.
+    pub(crate) fn awaited(&self, now_ms: u64) -> impl Iterator<Item = &SnapshotId> {
+        let global = self.content.iter().filter(|lease| lease.holder.starts_with(GLOBAL_BACKUP));
         let is_recent = now_ms.saturating_sub(self.written_ms) < MAX_WRITE_MS;
-        lease.writes.as_ref().filter(|_| is_recent).map(|new| &new.snapshot)
+        let of_backup = global.flat_map(|lease| &lease.writes).map(|new| &new.snapshot);
+        of_backup.chain(&self.copying.unpublished).filter(move |_| is_recent)
     }
 
     pub(crate) fn never_expiring(&self) -> FoundLease {

@@ -83,7 +83,10 @@ impl PrunePlan<'_> {
                 Vec::from_iter(self.orphans.iter().filter(|one| one.object.kind == ObjectKind::Meta).filter(is_left));
             self.scan.leases.retain(|found| !metas.iter().any(|meta| found.writes(&meta.snapshot)));
             let (Scan { leases, snapshots, .. }, now_ms) = (&mut self.scan, self.collector.clock.unwrap_or(0));
-            leases.retain(|found| found.awaited(now_ms).is_none_or(|id| snapshots.contains_key(id)));
+            let has_meta = |id: &SnapshotId| {
+                snapshots.get(id).is_some_and(|all| all.keys().any(|one| one.kind == ObjectKind::Meta))
+            };
+            leases.retain(|found| found.awaited(now_ms).all(has_meta));
             self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
         }
         if self.archive.has_misdated {

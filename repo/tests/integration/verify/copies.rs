@@ -216,6 +216,27 @@ async fn only_a_copy_lease_that_calls_a_snapshot_unpublished_explains_its_missin
 }
 
 #[tokio::test]
+async fn a_meta_that_a_frozen_copy_writes_after_a_prune_is_no_lost_info() {
+    let fixture = Fixture::new(false).await;
+    let mut objects = without_info_of("s2", fixture.objects.clone());
+    let (meta, bytes) = objects.extract_if(.., |path, _| path.contains("_s2/__meta_")).next().unwrap();
+    let snapshot = format!(r#"[{{"label":"s2","timestamp":"{}"}}]"#, id("s2").timestamp());
+    let lease = format!(
+        r#"{{"format":1,"holder":"COPY","duration_ms":0,"writes":null,"reads":{snapshot},"unpublished":{snapshot},"copies":["{}"]}}"#,
+        fixture.pack(2).0.prefix()
+    );
+    objects.insert("__coffer_repository_r/leases/backup-1".to_owned(), lease.into());
+    let store = store_of(&objects).await;
+    let repository = fixture.open(store.clone()).await.unwrap();
+    assert_eq!(repository.prune(&Remover::default(), false).await.unwrap().problems, [""; 0]);
+
+    store.put(&meta, coffer_store::from_bytes(bytes), coffer_store::PutOptions::default()).await.unwrap();
+    assert_eq!(repository.verify(&everything(), &()).await.unwrap().findings, []);
+    assert_eq!(repository.prune(&Remover::default(), false).await.unwrap().problems, [""; 0]);
+    assert_eq!(objects_of(&*store).await.keys().find(|path| path.contains("_s2/") || path.contains("/leases/")), None);
+}
+
+#[tokio::test]
 async fn a_lease_does_not_explain_the_loss_of_an_info_that_a_verification_has_read_since() {
     let fixture = Fixture::new(false).await;
     for (checked_ms, is_kept) in [(u64::MAX, true), (1, false)] {
