@@ -23,6 +23,9 @@ use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// How often an inventory is taken again because it is outdated. After that, its findings stand.
+const MAX_RETAKES: usize = 2;
+
 /// The result of checking a scope's metadata, plus the next batch of packs to check.
 #[derive(Debug, Default)]
 pub struct Inventory {
@@ -62,6 +65,8 @@ pub struct Inventory {
     /// The snapshots that are verified once `packs` have been read, each with [`Unread::rest_since_ms`].
     pub(super) completed: BTreeMap<SnapshotId, Option<u64>>,
     pub(super) databases: BTreeMap<Source, DatabaseUse>,
+    /// Whether a snapshot with findings has changed since it was listed. It may have been dropped and copied back meanwhile.
+    is_outdated: bool,
 }
 
 /// Why an inventory is taken.
@@ -141,6 +146,12 @@ impl Repository {
 
     async fn whole_inventory(&self, request: &Request, from: u64, purpose: Purpose<'_>) -> Result<Inventory> {
         let mut inventory = Box::pin(self.take_inventory(request, from, purpose)).await?;
+        for _ in 0..MAX_RETAKES {
+            if inventory.is_outdated {
+                drop(inventory);
+                inventory = Box::pin(self.take_inventory(request, from, purpose)).await?;
+            }
+        }
         for found in self.damaged_keys().await? {
             // A damaged key object may keep the passphrase from opening any snapshot, so mark all as affected.
             for id in inventory.snapshots.keys() {
@@ -299,6 +310,7 @@ impl Repository {
                 if self.verdict(&head.id, verdict::Depth::Folder).await?.is_removed() {
                     continue;
                 }
+                inventory.is_outdated = inventory.is_outdated || self.has_changed(head).await?;
                 inventory.metadata_damage.extend(findings.first().map(|finding| (head.id.clone(), finding.summary())));
                 inventory.findings.extend(findings);
             }

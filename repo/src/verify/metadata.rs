@@ -14,7 +14,7 @@ use crate::format::stray::Stray;
 use crate::format::summary::SnapshotSummary;
 use crate::read::census::LabelFolder;
 use crate::repository::Repository;
-use crate::repository::objects::{Stat, concurrently_small};
+use crate::repository::objects::{Stat, concurrently_small, unless_transient};
 use crate::repository::parts::{OpenPart, is_catalog};
 use crate::repository::shelf;
 use crate::repository::summary_cache::Described;
@@ -258,12 +258,16 @@ impl Repository {
                 }
                 ObjectKind::Meta | ObjectKind::Manifest(_) | ObjectKind::Drop => continue,
             }
-            for (other, stat) in listing.iter().filter(|(other, _)| other.timestamp == object.timestamp) {
-                head.folder.add(format!("{label}/{}", other.name()).as_bytes(), stat.bytes, stat.modified_ms);
-            }
+            head.folder = fingerprint_of(&head.id, &listing);
             heads.push(head);
         }
         Ok(heads)
+    }
+
+    /// Whether an object of the snapshot was written or deleted since `head` was listed.
+    pub(super) async fn has_changed(&self, head: &SnapshotHead) -> Result<bool> {
+        let listed = unless_transient(self.label_folder(head.id.label()).await)?;
+        Ok(listed.is_ok_and(|now| fingerprint_of(&head.id, &now.objects) != head.folder))
     }
 
     async fn read_listed_info(&self, id: &SnapshotId, object: &SnapshotObject, stat: &Stat) -> Result<Arc<Described>> {
@@ -418,6 +422,14 @@ impl Repository {
         };
         Ok(head.damage.iter().map(finding).collect())
     }
+}
+
+fn fingerprint_of(id: &SnapshotId, listing: &[(SnapshotObject, Stat)]) -> Fingerprint {
+    let mut folder = Fingerprint::default();
+    for (object, stat) in listing.iter().filter(|(object, _)| object.timestamp == id.timestamp()) {
+        folder.add(format!("{}/{}", id.label(), object.name()).as_bytes(), stat.bytes, stat.modified_ms);
+    }
+    folder
 }
 
 async fn read_records(reader: ManifestReader) -> Result<(Part, Arc<PartSummary>)> {

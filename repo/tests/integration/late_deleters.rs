@@ -11,7 +11,7 @@ use coffer_store::faulty::{Call, Faulty};
 use coffer_store::{PutOptions, Store, from_bytes};
 use futures::FutureExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 fn remover() -> Remover {
     Remover { now_ms: 1_800_000_000_000, ..Remover::default() }
@@ -100,6 +100,28 @@ async fn a_paused_deleter_reports_the_copies_whose_manifest_layers_it_deleted() 
     let deleter = Repository::open(Arc::new(pausing), "golden").await.unwrap();
     let error = deleter.drop_snapshot(&id("s0"), &remover(), &|| Ok(())).await.unwrap_err();
     assert!(["'s0'", "'s1'", "'s2'"].iter().all(|label| error.message().contains(label)), "{error}");
+}
+
+#[tokio::test]
+async fn a_snapshot_that_is_dropped_and_copied_back_during_a_verification_is_not_damaged() {
+    let fixture = Fixture::new(false).await;
+    let (_, store) = single(&fixture).await;
+    let (others, whole, step) = (Arc::clone(&store), objects_of(&*store).await, AtomicU32::new(0));
+    // The copy must get later modification times.
+    let stored_ms = coffer_stdx::time::now_ms();
+    while coffer_stdx::time::now_ms() == stored_ms {}
+    let racing = Faulty::new(store, move |call| {
+        let takes = |from| step.compare_exchange(from, from + 1, Ordering::SeqCst, Ordering::SeqCst).is_ok();
+        if call.operation == "get" && call.path.contains("/__meta_") && takes(0) {
+            delete_all(&*others, "/__ss_s0/");
+        } else if call.operation == "list" && call.path.contains("/__ss_s0") && takes(1) {
+            put(&*others, &whole);
+        }
+        None
+    });
+    let report = fixture.open(Arc::new(racing)).await.unwrap().verify(&everything(), &()).await.unwrap();
+    assert_eq!((report.snapshots, report.findings), (1, Vec::new()));
+    assert!(report.checked_packs > 0);
 }
 
 #[tokio::test]
