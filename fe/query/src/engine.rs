@@ -68,11 +68,6 @@ impl Engine {
         self.run(Request::new(caller, sql, now_ms())).await
     }
 
-    /// Like [`Engine::query`], but backends read the rows at the low priority of backups.
-    pub async fn query_in_background(&self, caller: &Caller, sql: &str) -> Result<QueryStream> {
-        self.run(Request { background: true, ..Request::new(caller, sql, now_ms()) }).await
-    }
-
     /// Like [`Engine::query`], for the source query of a statement that writes: `now()` returns `now_ms`, and a cast of
     /// an invalid value fails instead of giving NULL.
     pub async fn query_at(&self, caller: &Caller, sql: &str, now_ms: u64) -> Result<QueryStream> {
@@ -85,7 +80,7 @@ impl Engine {
         self.run(Request { strict: true, recheck: true, ..Request::new(caller, sql, now_ms) }).await
     }
 
-    async fn run(&self, request: Request) -> Result<QueryStream> {
+    pub(crate) async fn run(&self, request: Request) -> Result<QueryStream> {
         let snapshot = self.snapshot(&request.caller);
         let running = self.queries.begin(&snapshot.state);
         let mut stream = match &self.runner {
