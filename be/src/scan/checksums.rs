@@ -10,6 +10,7 @@ use crate::task::blocking;
 use coffer_proto::scan::CHECKSUM_TABLETS;
 use coffer_proto::status::{to_status, to_wire};
 use coffer_proto::v1;
+use coffer_stdx::simulation::is_planted;
 use coffer_stdx::{Error, Result, background};
 use coffer_table::checksum::Sums;
 use futures::stream::{self, BoxStream};
@@ -154,6 +155,9 @@ impl v1::checksums_server::Checksums for ChecksumService {
     type ComputeStream = BoxStream<'static, Result<v1::ChecksumsComputed, Status>>;
 
     async fn compute(&self, request: Request<v1::ComputeChecksums>) -> Result<Response<Self::ComputeStream>, Status> {
+        if is_planted("no-checksum-service") {
+            return Err(Status::unimplemented(""));
+        }
         let mut wanted = Vec::new();
         for mut scan in request.into_inner().scans {
             let tablets = std::mem::take(&mut scan.ticket.get_or_insert_default().tablets);

@@ -60,9 +60,13 @@ async fn scan_all(
     for one in request.scans {
         let mut ticket = one.ticket.unwrap_or_default();
         for tablet in std::mem::take(&mut ticket.tablets) {
-            let ticket = v1::ScanTicket { tablets: vec![tablet], ..ticket.clone() };
+            // A caller that asks for no rows wants the older files checked, which such a backend does only by reading them.
+            let is_check = ticket.after_version == tablet.version;
+            let (after_version, none) =
+                (if is_check { 0 } else { ticket.after_version }, Sums::new(ticket.columns.len()));
+            let ticket = v1::ScanTicket { tablets: vec![tablet], after_version, ..ticket.clone() };
             let sums = context.backends.call(backend, |channel| scan(channel, ticket, one.row_columns as usize)).await;
-            deliver(vec![(position, sums)]);
+            deliver(vec![(position, sums.map(|sums| if is_check { none } else { sums }))]);
             position += 1;
         }
     }

@@ -1,5 +1,6 @@
 //! Lowers the sizes from which backups share metadata and carry partitions over, so that small databases do both. Packs
-//! can be made small too, and the shortcuts for repositories with many packs are taken with few.
+//! can be made small too, and the shortcuts for repositories with many packs are taken with few. Some backends send their rows
+//! for a checksum, as those of release 0.4.0 do.
 //!
 //! That is no fault, but it uses the same hook as the planted faults in Coffer's code.
 
@@ -27,6 +28,7 @@ pub(crate) fn lower(seed: u64, may_share_metas: bool) -> &'static [&'static str]
         ("share-small-listings", true),
         ("consult-small-baselines", true),
         ("sample-one-lock", true),
+        ("no-checksum-service", variant == 3),
     ];
     let lowered = thresholds.into_iter().filter(|(_, is_low)| *is_low && seed % LOWERED_EVERY == 1);
     LOWERED.get_or_init(|| lowered.map(|(name, _)| name).collect())
