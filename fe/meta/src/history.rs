@@ -163,6 +163,9 @@ impl State {
         for (_, pinned) in running.flat_map(|job| job.loaded_partitions()) {
             floors.entry(pinned.id).and_modify(|floor| *floor = pinned.visible_version.min(*floor));
         }
+        for (partition, version) in self.resilience.drills.values().flat_map(|drill| &drill.pinned) {
+            floors.entry(*partition).and_modify(|floor| *floor = (*version).min(*floor));
+        }
         let mut starts = BTreeMap::new();
         for (db, journal) in &self.history.journals {
             let archived = journal.archived();

@@ -1,7 +1,7 @@
 //! Restore drills.
 
 use crate::copies::rot;
-use crate::incremental_support::{Database, Site, TIMEOUT, files, number};
+use crate::incremental_support::{COMPACTION_ROWSETS, Database, Site, TIMEOUT, files, number};
 use anyhow::{Context, Result, ensure};
 use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Outcome, eventually};
@@ -93,6 +93,30 @@ async fn a_drill_finds_wrong_values_that_pass_every_checksum() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_drill_finds_a_lost_and_a_doubled_row() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.create_table("u", "DUPLICATE").await?;
+    db.run("INSERT INTO t (k) VALUES (1), (2), (2)").await?;
+    db.run("INSERT INTO u (k) VALUES (1), (2)").await?;
+    db.backup("s", "").await?;
+    // Each table gets the other's tablet, so that one loses a row and the other has it twice.
+    let mut ids = Vec::new();
+    for table in ["t", "u"] {
+        ids.push(db.sql().query(&format!("SHOW TABLETS FROM {table}")).await?[0].get("TabletId").to_owned());
+    }
+    for (from, to) in [(ids[0].as_str(), "77777"), (&ids[1], &ids[0]), ("77777", &ids[1])] {
+        let (old, new) = forge(&db, "__meta_", &format!("[{from}]"), &format!("[{to}]"))?;
+        forge(&db, "__info_", &old, &new)?;
+    }
+    let job = drill(&db, DRILL).await?;
+    let counts = ["restored 2 rows, and the table had 3", "restored 3 rows, and the table had 2"];
+    assert!(job.get("Status").starts_with("[CORRUPT"), "{job:?}");
+    assert!(counts.iter().all(|text| job.get("Damage").contains(text)), "{job:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_drill_stays_hidden_and_cleans_up_after_a_cancel_and_a_crash() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;
@@ -177,19 +201,40 @@ async fn a_large_partition_is_drilled_some_tablets_at_a_time_and_health_has_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_batches_are_compared_although_their_live_version_is_gone_by_then() -> Outcome {
-    let site = Site::small().await?;
+async fn a_drill_pins_the_live_versions_of_its_later_batches_across_a_crash() -> Outcome {
+    let site = Site::start(Cluster::builder().brokers(0).config("be", "replaced_keep_s = 0")).await?;
     let mut db = site.database("d").await?;
+    db.run("ALTER TABLE t SET ('history_retention' = '0')").await?;
     db.run("INSERT INTO t (k) VALUES (1), (1001), (1002)").await?;
     let limit = db.incremental("s").await?.total() - 1;
-    db.run("INSERT INTO t (k) VALUES (1003)").await?;
     site.pause_at("COMPARING")?;
     db.run(&DRILL.replace(')', &format!(", 'space_limit' = '{limit}')"))).await?;
     wait_for_hidden_tables(&db, 1).await?;
-    db.run("TRUNCATE TABLE t").await?;
+    // Compaction keeps the version of the newest backup.
+    db.load("t", COMPACTION_ROWSETS).await?;
+    db.incremental("latest").await?;
+    db.load("t", 1).await?;
+    db.wait_for_compaction().await?;
+    let is_gone = async |table: &str| {
+        eventually("the old version is gone", TIMEOUT, || async {
+            let read = db.sql().query(&format!("ADMIN CHECKSUM TABLE {table} PARTITION (p2 VERSION 2)")).await;
+            ensure!(read.as_ref().is_err_and(|error| format!("{error:#}").contains("were merged")), "{read:?}");
+            Ok(())
+        })
+        .await
+    };
+    // The backend has looked for expired files when a table that is compacted later has lost them.
+    db.create_table("u", "DUPLICATE").await?;
+    db.run("ALTER TABLE u SET ('history_retention' = '0')").await?;
+    for _ in 0..=COMPACTION_ROWSETS {
+        db.run("INSERT INTO u (k) VALUES (1001)").await?;
+    }
+    is_gone("u").await?;
+    site.cluster.crash("fe-1").await?;
+    site.cluster.until_alive().await?;
     site.resume()?;
     assert_eq!(outcome(&db.sql().job_finished("SHOW VERIFY").await?), ["[OK]", "3", "3"]);
-    Ok(())
+    is_gone("t").await
 }
 
 /// Counts the bytes that a process's threads of low priority read from files. It remembers threads that have ended.

@@ -1,6 +1,6 @@
 //! A drill as a kind of job, and its one task.
 
-use super::runner::{Runner, Shared};
+use super::runner::Runner;
 use super::{hidden, wrong_rows};
 use crate::job::action::{Action, Fact, Task};
 use crate::job::cluster_status::Facts;
@@ -18,14 +18,17 @@ use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Downloads cost money, so a drill gives up on one batch after this many failures instead of retrying until its timeout.
 const MAX_FAILURES: u32 = 6;
 
 /// The state of one drill under one leader.
 #[derive(Default)]
-pub(crate) struct Drilling(Shared);
+pub(crate) struct Drilling {
+    /// How often the current batch has failed.
+    failures: AtomicU32,
+}
 
 #[async_trait]
 impl JobKind for Drilling {
@@ -67,7 +70,7 @@ impl Drilling {
             .meta
             .view(|state| state.verifications.get(&id).cloned().zip(state.extensions().drills.get(&id).cloned()));
         let (job, drill) = found.ok_or_else(|| gone(id))?;
-        let outcome = Runner::new(context, &self.0, &job, drill).run().await;
+        let outcome = Runner::new(context, &self.failures, &job, drill).run().await;
         let erased = hidden::erase(context, id).await;
         if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             // A drill opens its repository as RESTORE does, which fails if it is unmounted. A job waits for it instead.
@@ -75,7 +78,7 @@ impl Drilling {
         }
         let end = match outcome.and_then(|drill| erased.map(|()| result(drill))) {
             Ok(result) => Command::Verify { change: VerifyChange::Finish { job: id, result }, now_ms: now_ms() },
-            Err(error) if self.0.failures.load(Ordering::Relaxed) < MAX_FAILURES => return Err(error),
+            Err(error) if self.failures.load(Ordering::Relaxed) < MAX_FAILURES => return Err(error),
             Err(error) => Command::CancelJob { job: id, error: (&error).into(), now_ms: now_ms() },
         };
         context.meta.propose(end).await.map(drop)

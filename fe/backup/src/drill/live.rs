@@ -1,7 +1,6 @@
 //! The checksums that the live tablets had at the version that was backed up.
 //!
-//! They are computed before a batch is restored, and kept. Those of a partition that is being loaded are computed at
-//! once, because compaction may merge its version away long before its batch comes.
+//! They are computed before a batch is restored. Until then the drill pins the version, which compaction would merge away.
 
 use super::batch::Part;
 use crate::checksums::{self, Columns, Read, is_inexact};
@@ -13,20 +12,17 @@ use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
 use coffer_repo::SnapshotInfo;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Column, ColumnType, Schema};
-use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a partition is read if DDL keeps changing its live table.
 const MAX_ATTEMPTS: usize = 3;
-/// How often a drill looks for new loads. A backend keeps replaced files for much longer.
-const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// The most partitions that a drill pins at a time. Every saved progress has them.
+const MAX_PINS: usize = 20_000;
 
 /// A tablet's rows, and the checksum over them.
 pub(super) type Sum = (u64, u64);
-
-/// The columns and the sum of each tablet, by its id in the snapshot.
-type Known = HashMap<u64, (Arc<[String]>, Sum)>;
 
 /// What the tablets of a part must have.
 pub(super) struct Expected {
@@ -77,113 +73,67 @@ pub(super) struct Source<'a> {
     pub(super) info: &'a SnapshotInfo,
 }
 
-/// The checksums that are not used up yet. A new leader computes them again.
-#[derive(Default)]
-pub(super) struct LiveSums(Mutex<Known>);
-
-impl LiveSums {
-    /// One result for each part of `batch`. Also keeps the checksums of the `later` parts that have had a load since the backup.
-    pub(super) async fn expect<'a>(
-        &self,
-        context: &Context,
-        source: Source<'_>,
-        batch: &[Part<'a>],
-        later: &[Part<'a>],
-    ) -> Result<Vec<Result<Expected, Missing>>> {
-        let loaded = loaded(&context.meta.view(State::clone), source, later);
-        let mut parts = Vec::from_iter(batch.iter().chain(&loaded).map(|part| (*part, None)));
-        for _ in 0..MAX_ATTEMPTS {
-            let open = parts.iter_mut().filter(|(part, missing)| match missing {
-                None => self.get(*part).is_none(),
-                Some(missing) => matches!(missing, Missing::Overtaken),
-            });
-            self.attempt(context, source, open.collect()).await?;
-        }
-        let result =
-            |(part, missing): (Part<'_>, Option<Missing>)| self.get(part).ok_or(missing.unwrap_or(Missing::Overtaken));
-        Ok(parts.into_iter().take(batch.len()).map(result).collect())
-    }
-
-    /// Keeps the checksums of each of the `later` parts as soon as it has had a load. Returns only an error.
-    pub(super) async fn watch(&self, context: &Context, source: Source<'_>, later: &[Part<'_>]) -> Error {
-        let mut idle = later.to_vec();
-        loop {
-            tokio::time::sleep(WATCH_INTERVAL).await;
-            let loaded = loaded(&context.meta.view(State::clone), source, &idle);
-            if let Err(error) = self.expect(context, source, &loaded, &[]).await {
-                return error;
-            }
-            let tried = HashSet::<_>::from_iter(loaded.iter().map(|part| part.start()));
-            idle.retain(|part| !tried.contains(&part.start()));
-        }
-    }
-
-    /// Keeps the checksums of each part, or says why there are none.
-    async fn attempt(
-        &self,
-        context: &Context,
-        source: Source<'_>,
-        parts: Vec<&mut (Part<'_>, Option<Missing>)>,
-    ) -> Result<()> {
-        let (state, db) = (context.meta.view(State::clone), DbId(source.info.database_id));
-        let (mut reads, mut reading, mut tables) = (Vec::new(), Vec::new(), HashMap::new());
-        for (part, missing) in parts.into_iter().filter(|(part, _)| part.partition.visible_version > FIRST_VERSION) {
-            match find(&state, source.repository, source.info, *part) {
-                Err(reason) => *missing = Some(Missing::Skipped(reason, None)),
-                Ok((table, partition)) => {
-                    let shared =
-                        tables.entry(table.id).or_insert_with(|| shared_columns(&part.table.schema, db, table));
-                    let (saved, live) = shared.clone()?;
-                    let read = Read::new(live, partition, part.partition.visible_version);
-                    reads.push(read.of_buckets(part.first_bucket, part.tablets().len()));
-                    reading.push((*part, missing, saved));
-                }
-            }
-        }
-        drop(state);
-        let results = read(context, &reads).await?;
-        let state = context.meta.view(State::clone);
-        for (((part, missing, saved), read), result) in reading.into_iter().zip(&reads).zip(results) {
-            *missing = match result {
-                _ if !read.columns.is_current(&state) => Some(Missing::Overtaken),
-                Ok(sums) => {
-                    self.lock()
-                        .extend(part.tablets().iter().zip(sums).map(|(id, sum)| (*id, (Arc::clone(&saved), sum))));
-                    None
-                }
-                Err(error) => Some(match find(&state, source.repository, source.info, part) {
-                    Ok(_) => Missing::Skipped("the live table could not be read at that version", Some(error)),
-                    Err(reason) => Missing::Skipped(reason, None),
-                }),
-            };
-        }
-        Ok(())
-    }
-
-    fn get(&self, part: Part<'_>) -> Option<Expected> {
-        let known = self.lock();
-        let columns = Arc::clone(&known.get(part.tablets().first()?)?.0);
-        let sum = |id: &u64| known.get(id).filter(|(names, _)| *names == columns).map(|(_, sum)| *sum);
-        Some(Expected { tablets: part.tablets().iter().map(sum).collect::<Option<_>>()?, columns })
-    }
-
-    pub(super) fn forget(&self, batch: &[Part<'_>]) {
-        let mut known = self.lock();
-        batch.iter().flat_map(|part| part.tablets()).for_each(|id| drop(known.remove(id)));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// The versions that the backends must keep for the `parts`. If those are too many, partitions that have had a load since the
+/// backup go first, and then those whose turn is nearest.
+pub(super) fn pins<'a>(
+    state: &State,
+    source: Source<'_>,
+    parts: impl Iterator<Item = Part<'a>>,
+) -> BTreeMap<PartitionId, u64> {
+    let live = |part: Part<'_>| Some((find(state, source, part).ok()?.1, part.partition.visible_version));
+    let mut all = Vec::from_iter(parts.filter_map(live).filter(|(_, version)| *version > FIRST_VERSION));
+    all.sort_by_key(|(live, version)| live.committed_version == *version);
+    all.into_iter().take(MAX_PINS).map(|(live, version)| (live.id, version)).collect()
 }
 
-/// The parts whose live partition has had a load since the backup.
-fn loaded<'a>(state: &State, source: Source<'_>, parts: &[Part<'a>]) -> Vec<Part<'a>> {
-    let is_loaded = |part: &Part<'_>| {
-        let live = find(state, source.repository, source.info, *part);
-        live.is_ok_and(|(_, live)| live.committed_version > part.partition.visible_version)
-    };
-    parts.iter().copied().filter(is_loaded).collect()
+/// One result for each part of `batch`.
+pub(super) async fn expect(
+    context: &Context,
+    source: Source<'_>,
+    batch: &[Part<'_>],
+) -> Result<Vec<Result<Expected, Missing>>> {
+    let mut parts = Vec::from_iter(batch.iter().map(|part| (*part, Err(Missing::Overtaken))));
+    for _ in 0..MAX_ATTEMPTS {
+        let open = parts.iter_mut().filter(|(_, found)| matches!(found, Err(Missing::Overtaken)));
+        attempt(context, source, open.collect()).await?;
+    }
+    Ok(parts.into_iter().map(|(_, found)| found).collect())
+}
+
+/// Gets the checksums of each part, or says why there are none.
+async fn attempt(
+    context: &Context,
+    source: Source<'_>,
+    parts: Vec<&mut (Part<'_>, Result<Expected, Missing>)>,
+) -> Result<()> {
+    let (state, db) = (context.meta.view(State::clone), DbId(source.info.database_id));
+    let (mut reads, mut reading, mut tables) = (Vec::new(), Vec::new(), HashMap::new());
+    for (part, found) in parts {
+        match find(&state, source, *part) {
+            Err(reason) => *found = Err(Missing::Skipped(reason, None)),
+            Ok((table, partition)) => {
+                let shared = tables.entry(table.id).or_insert_with(|| shared_columns(&part.table.schema, db, table));
+                let (saved, live) = shared.clone()?;
+                let read = Read::new(live, partition, part.partition.visible_version);
+                reads.push(read.of_buckets(part.first_bucket, part.tablets().len()));
+                reading.push((*part, found, saved));
+            }
+        }
+    }
+    drop(state);
+    let results = read(context, &reads).await?;
+    let state = context.meta.view(State::clone);
+    for (((part, found, columns), read), result) in reading.into_iter().zip(&reads).zip(results) {
+        *found = match result {
+            _ if !read.columns.is_current(&state) => Err(Missing::Overtaken),
+            Ok(tablets) => Ok(Expected { columns, tablets }),
+            Err(error) => Err(match find(&state, source, part) {
+                Ok(_) => Missing::Skipped("the live table could not be read at that version", Some(error)),
+                Err(reason) => Missing::Skipped(reason, None),
+            }),
+        };
+    }
+    Ok(())
 }
 
 /// The columns that can be compared: their names in the snapshot, and how to read them in the live table.
@@ -197,8 +147,7 @@ fn shared_columns(saved: &Schema, db: DbId, live: &Table) -> Result<(Arc<[String
 /// Finds the partition by id, or says why it cannot be compared.
 fn find<'a>(
     state: &'a State,
-    repository: RepositoryId,
-    info: &SnapshotInfo,
+    Source { repository, info }: Source<'_>,
     part: Part<'_>,
 ) -> Result<(&'a Table, &'a Partition), &'static str> {
     if info.cluster_id != state.cluster_id {

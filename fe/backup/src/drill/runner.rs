@@ -2,7 +2,7 @@
 
 use super::batch::{self, Part, Sizes};
 use super::compare::{Compared, Verdict, compare};
-use super::live::{LiveSums, Missing, Source};
+use super::live::{self, Missing, Source};
 use super::{hidden, pace, wrong_rows};
 use crate::context::Context;
 use crate::damage;
@@ -10,11 +10,12 @@ use crate::job::failpoint;
 use crate::restore::submit::{choose, sizes};
 use crate::schedule::properties::share_of;
 use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::catalog::drill::{Drill, DrillDetail};
+use coffer_fe_meta::catalog::drill::Drill;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyJob, VerifyTarget};
 use coffer_fe_meta::command::Extension;
 use coffer_fe_meta::feature_version::{CLAIMS, COMPARISONS};
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 use coffer_repo::verify::WrongRows;
 use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta};
@@ -32,17 +33,10 @@ const NOT_NEW: &str = "The wrong rows of an earlier drill may remain, so take a 
 const NOT_COVERED: &str =
     "The wrong rows of an earlier drill may remain, so drill a full backup of all tables. This drill left out";
 
-/// What the attempts of one leader share.
-#[derive(Default)]
-pub(super) struct Shared {
-    /// How often the current batch has failed.
-    pub(super) failures: AtomicU32,
-    live: LiveSums,
-}
-
 pub(super) struct Runner<'a> {
     context: &'a Context,
-    shared: &'a Shared,
+    /// How often the current batch has failed under this leader.
+    failures: &'a AtomicU32,
     job: &'a VerifyJob,
     drill: Drill,
     began: Instant,
@@ -52,8 +46,8 @@ pub(super) struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn new(context: &'a Context, shared: &'a Shared, job: &'a VerifyJob, drill: Drill) -> Runner<'a> {
-        Runner { context, shared, job, drill, began: Instant::now(), known_wrong_rows: None, has_marked: false }
+    pub(super) fn new(context: &'a Context, failures: &'a AtomicU32, job: &'a VerifyJob, drill: Drill) -> Runner<'a> {
+        Runner { context, failures, job, drill, began: Instant::now(), known_wrong_rows: None, has_marked: false }
     }
 
     pub(super) async fn run(mut self) -> Result<Drill> {
@@ -141,11 +135,14 @@ impl<'a> Runner<'a> {
     async fn run_batch<'p>(&mut self, info: &SnapshotInfo, batch: &[Part<'p>], later: &[Part<'p>]) -> Result<()> {
         hidden::erase(self.context, self.job.id).await?;
         self.drill.detail.running_bytes = batch::bytes(batch);
+        let (source, state) =
+            (Source { repository: self.job.spec.repository, info }, self.context.meta.view(State::clone));
+        self.drill.pinned = live::pins(&state, source, batch.iter().chain(later).copied());
+        drop(state);
         self.save().await?;
-        let (checked, failures) = (self.check_batch(info, batch, later).boxed().await, &self.shared.failures);
-        checked.inspect_err(|_| _ = failures.fetch_add(1, Ordering::Relaxed))?;
-        failures.store(0, Ordering::Relaxed);
-        self.shared.live.forget(batch);
+        let checked = self.check_batch(source, batch).boxed().await;
+        checked.inspect_err(|_| _ = self.failures.fetch_add(1, Ordering::Relaxed))?;
+        self.failures.store(0, Ordering::Relaxed);
         if let Some(partition) = self.drill.damage.iter().find_map(|fault| fault.partitions.first()) {
             self.note_wrong_rows(info, WrongRows::problem_in(info, partition));
         }
@@ -159,8 +156,12 @@ impl<'a> Runner<'a> {
             let is_last = fitting.last().is_some_and(|last| last.end() == part.end());
             let after_end = drill.detail.bytes_after_end.map(|bytes| bytes + part.bytes());
             drill.detail.bytes_after_end = after_end.or(is_last.then_some(0));
+            let reaches = |goal| batch::reaches((drill.next, drill.detail.next_bucket), part.end(), goal);
+            drill.detail.has_passed_faulty |= drill.detail.recheck_until.is_some_and(reaches);
             (drill.next, drill.detail.next_bucket) = part.end();
         }
+        // The faulty tablets may no longer exist.
+        drill.detail.has_passed_faulty |= drill.bytes >= batch::bytes(fitting);
         drill.detail.running_bytes = 0;
     }
 
@@ -283,7 +284,7 @@ impl<'a> Runner<'a> {
             (drill.backup_job, drill.wrong_snapshot) = (None, None);
         }
         if self.context.meta.view(|state| state.rules < COMPARISONS) {
-            drill.detail = DrillDetail::default();
+            (drill.detail, drill.pinned) = Default::default();
         }
         self.context.propose(Extension::DrillProgress { job: self.job.id, drill }).await.map(drop)
     }
@@ -327,18 +328,14 @@ impl<'a> Runner<'a> {
         }
     }
 
-    async fn check_batch<'p>(&mut self, info: &SnapshotInfo, batch: &[Part<'p>], later: &[Part<'p>]) -> Result<()> {
-        let source = Source { repository: self.job.spec.repository, info };
-        let expected = self.shared.live.expect(self.context, source, batch, later).boxed().await?;
+    async fn check_batch(&mut self, source: Source<'_>, batch: &[Part<'_>]) -> Result<()> {
+        let loaded =
+            Vec::from_iter(batch.iter().copied().filter(|part| part.partition.visible_version > FIRST_VERSION));
+        let (expected, info) = (live::expect(self.context, source, &loaded).boxed().await?, source.info);
         let begun = Instant::now();
-        let restored = tokio::select! {
-            biased;
-            restored = hidden::restore(self.context, self.job, info.id()?, batch).boxed() => restored,
-            error = self.shared.live.watch(self.context, source, later).boxed() => return Err(error),
-        };
-        match restored {
+        match hidden::restore(self.context, self.job, info.id()?, batch).boxed().await {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
-                batch.iter().take(1).for_each(|part| self.note_faulty(*part));
+                batch.iter().for_each(|part| self.note_faulty(*part));
                 self.fault(info.label.clone(), None, error.to_string());
                 return Ok(());
             }
@@ -347,11 +344,8 @@ impl<'a> Runner<'a> {
         self.drill.restore_ms += begun.elapsed().as_millis() as u64;
         self.drill.bytes += batch::bytes(batch);
         failpoint::wait(&self.context.config.job_hold_dir, failpoint::BEFORE, || Some("COMPARING")).await;
-        let loaded =
-            batch.iter().copied().zip(expected).filter(|(part, _)| part.partition.visible_version > FIRST_VERSION);
-        let (loaded, mut obstacle) = (Vec::from_iter(loaded), None);
-        let parts = Vec::from_iter(loaded.iter().map(|(part, _)| *part));
-        for (part, compared) in parts.into_iter().zip(compare(self.context, self.job.id, loaded).boxed().await?) {
+        let (parts, mut obstacle) = (loaded.iter().copied().zip(expected).collect(), None);
+        for (part, compared) in loaded.into_iter().zip(compare(self.context, self.job.id, parts).boxed().await?) {
             let name = format!("{}.{}", info.database, part.name());
             match compared {
                 Ok(compared) => {
@@ -395,8 +389,9 @@ impl<'a> Runner<'a> {
         self.drill.uncompared.entry(what).or_insert((0, example)).0 += 1;
     }
 
-    /// Lets the next scheduled drill start at the first faulty part.
+    /// Lets the next scheduled drill start at the first faulty part, and keeps the failure until one is past the last.
     fn note_faulty(&mut self, part: Part<'_>) {
+        self.drill.detail.faulty_end = Some(part.end());
         if self.drill.first_faulty.is_none() {
             let (partition, bucket) = part.start();
             (self.drill.first_faulty, self.drill.detail.faulty_bucket) = (Some(partition), bucket);

@@ -124,7 +124,9 @@ fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
 pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let Some(job) = state.verifications.get(&id).cloned() else { return };
     let at_ms = job.times.finished;
-    if let Some(found) = state.resilience.drills.get(&id).cloned() {
+    if let Some(found) = state.resilience.drills.get_mut(&id) {
+        found.pinned.clear();
+        let found = found.clone();
         drill_outcome::record(state, &job, &found);
     } else if let Some(result) = &job.result {
         let health = state.repository_health.entry(job.spec.repository).or_default();

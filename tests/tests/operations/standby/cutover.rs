@@ -157,29 +157,34 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
 async fn a_target_with_the_same_versions_and_other_rows_is_not_opened() -> Outcome {
     let pair = Pair::local().await?;
     let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
-    let insert = |id: u64| format!("INSERT INTO shop.sales (id, day) VALUES ({id}, '2024-01-01')");
+    let insert = |ids: &[u64]| {
+        let rows = Vec::from_iter(ids.iter().map(|id| format!("({id}, '2024-01-01')")));
+        format!("INSERT INTO shop.sales (id, day) VALUES {}", rows.join(", "))
+    };
     let truncate = "TRUNCATE TABLE shop.sales PARTITION (p01)";
     source.run(truncate).await?;
-    source.run(&insert(1)).await?;
+    source.run(&insert(&[1, 2])).await?;
 
-    // The row is replaced between the restore and its verification, so only the checksum of `id` differs.
-    let hold = pair.hold("target", "DOWNLOADING")?;
-    let child = pair.spawn(&["--cutover"])?;
-    job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
-    signal(&child, Signal::STOP)?;
-    std::fs::remove_file(hold)?;
-    target.job_finished("SHOW RESTORE FROM shop").await?;
-    let standby = |value: bool| format!("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"{value}\")");
-    for statement in [&standby(false), truncate, &insert(2), &standby(true)] {
-        target.run(statement).await?;
+    // Between the restore and its verification, the target gets a wrong value, loses a row, or has one twice.
+    for (ids, differing) in [(&[1, 3][..], "id"), (&[1], "rows"), (&[1, 2, 2], "rows")] {
+        let hold = pair.hold("target", "DOWNLOADING")?;
+        let child = pair.spawn(&["--cutover"])?;
+        job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
+        signal(&child, Signal::STOP)?;
+        std::fs::remove_file(hold)?;
+        target.job_finished("SHOW RESTORE FROM shop").await?;
+        let standby = |value: bool| format!("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"{value}\")");
+        for statement in [&standby(false), truncate, &insert(ids), &standby(true)] {
+            target.run(statement).await?;
+        }
+        signal(&child, Signal::CONT)?;
+        let said = wait_for_exit(child, 1).await?;
+        assert!(said.contains("ROLLED BACK") && said.contains(&format!("on the target in: {differing}")), "{said}");
+        assert_eq!(writable(&pair).await?, [true, false]);
     }
-    signal(&child, Signal::CONT)?;
-    let said = wait_for_exit(child, 1).await?;
-    assert!(said.contains("ROLLED BACK") && said.contains("differs on the target in: id"), "{said}");
-    assert_eq!(writable(&pair).await?, [true, false]);
 
     pair.run(&["--cutover"], 0).await?;
-    assert_eq!(target.scalar("SELECT id FROM shop.sales PARTITION (p01)").await?, "1");
+    assert_eq!(target.scalar("SELECT sum(id) FROM shop.sales PARTITION (p01)").await?, "3");
     Ok(())
 }
 
