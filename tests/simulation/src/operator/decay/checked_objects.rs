@@ -15,9 +15,21 @@ const SETTLING_MS: u64 = 3_000;
 const FIRST_LAYER_BYTE: u64 = 16;
 
 impl Operator<'_> {
-    pub(super) async fn damage_checked_object(&self) -> Result<()> {
+    pub(super) async fn damage_checked_objects(&self) -> Result<()> {
+        let has_layers = self.damage_checked_object(self.random.percent(IN_COPY_PERCENT), false).await?;
+        // Few seeds have layers, so each of those damages one too.
+        if has_layers {
+            self.wait_for_jobs().await?;
+            self.check_all_clear().await?;
+            self.damage_checked_object(false, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the snapshots have layers.
+    async fn damage_checked_object(&self, is_in_copy: bool, prefers_layers: bool) -> Result<bool> {
         let policy = [("keep_last", "2"), ("keep_after_loss", "0")];
-        let plan = self.new_plan(&policy, self.random.percent(IN_COPY_PERCENT)).await?;
+        let plan = self.new_plan(&policy, is_in_copy).await?;
         self.run_plan(&plan).await?;
         let oldest = self.run_plan(&plan).await?;
         self.load_events(&plan).await?;
@@ -26,7 +38,7 @@ impl Operator<'_> {
         // This run expires the first snapshot, so it checks its own.
         let successor = self.run_plan(&plan).await?;
         let own_layers = successor.sharing.layer_packs.difference(&oldest.sharing.layer_packs).next();
-        let path = match own_layers.filter(|_| !successor.is_copy && self.random.percent(70)) {
+        let path = match own_layers.filter(|_| prefers_layers) {
             Some(pack) => self.decay_layers(&plan, &oldest, pack).await?,
             None => self.overwrite_pack(&plan, &oldest, &successor).await?,
         };
@@ -38,7 +50,7 @@ impl Operator<'_> {
             }
             self.run_plan(&plan).await?;
         }
-        Ok(())
+        Ok(!successor.sharing.layer_packs.is_empty())
     }
 
     /// Flips a bit in both copies of a layer, which no listing shows.

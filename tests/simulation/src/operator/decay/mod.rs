@@ -64,7 +64,7 @@ impl Operator<'_> {
             Decay::LostInfo => Box::pin(self.lose_info()).await?,
             Decay::Results => Box::pin(self.damage_results()).await?,
             Decay::MetByRestore => Box::pin(self.restore_damaged_snapshot()).await?,
-            Decay::CheckedObject => Box::pin(self.damage_checked_object()).await?,
+            Decay::CheckedObject => Box::pin(self.damage_checked_objects()).await?,
         }
         self.wait_for_jobs().await?;
         self.check_all_clear().await
