@@ -15,6 +15,7 @@ pub(crate) mod replay;
 pub(crate) mod segment;
 mod write;
 
+pub use crate::format::digest::TabletDigest;
 pub use crate::format::head::{CompactHead, Series};
 pub use crate::format::record::{Change, Link, Record, SegmentHead};
 pub use located::{Ending, Located, RestorableRange};

@@ -1,5 +1,6 @@
 //! Reads the tablets of a manifest part, or of a point in the archive.
 
+mod digests;
 mod origins;
 
 use super::replay::{Point, Replay};
@@ -134,8 +135,10 @@ impl<'a> TabletReader<'a> {
             if names.is_empty() {
                 return Ok(None);
             }
-            let reads = Vec::from_iter(names.iter().map(|name| self.repository.manifest(self.snapshot, name).boxed()));
-            self.open.extend(try_join_all(reads).await?);
+            let filter = wanted.map(|_| &is_needed as &(dyn Fn(u64) -> bool + Sync));
+            let reads =
+                names.iter().map(|name| self.repository.manifest_if_needed(self.snapshot, name, filter).boxed());
+            self.open.extend(try_join_all(Vec::from_iter(reads)).await?.into_iter().flatten());
         }
     }
 }

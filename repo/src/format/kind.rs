@@ -73,6 +73,11 @@ impl SnapshotSummary {
 }
 
 impl Origin {
+    /// See [`SnapshotSummary::is_for_migration`].
+    pub fn is_for_migration(&self) -> bool {
+        self.schedule.is_none() && self.database_properties.contains_key(FOR_MIGRATION)
+    }
+
     /// The partitions that the backup leaves out because they have lost tablets.
     pub fn lost_partitions(&self) -> LostPartitions {
         decode_lost(self.partial, &self.database_properties)

@@ -2,6 +2,7 @@
 
 pub mod checksum;
 pub(crate) mod delta;
+pub(crate) mod digest;
 pub(crate) mod fingerprint;
 pub(crate) mod head;
 pub(crate) mod health;

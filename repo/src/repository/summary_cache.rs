@@ -10,6 +10,7 @@ use super::recent_packs::RecentPacks;
 use super::segment_cache::KnownSegments;
 use super::shelf::{Key, RECENT_MS, Shared, Shelf, Slot, Source};
 use crate::format::checksum::Checksum;
+use crate::format::digest::TabletDigest;
 use crate::format::head::CompactHead;
 use crate::format::health::HealthRecord;
 use crate::format::index::BatchKeys;
@@ -31,7 +32,7 @@ const MAX_INFO_BYTES: usize = 256 << 20;
 const MAX_PART_BYTES: usize = 128 << 20;
 /// The same for the packs that those summaries name: about four million distinct uses of a pack.
 const MAX_CHUNK_BYTES: usize = 256 << 20;
-/// The same for the tablets in the parts that recent backups have built on.
+/// The same for the tablets in the parts that recent backups have built on, and for those that a standby has restored.
 const MAX_TABLET_BYTES: usize = 64 << 20;
 /// Stands for the repository in the key of something that is true in all of them.
 const ANYWHERE: u64 = u64::MAX;
@@ -78,6 +79,7 @@ struct Entries {
     chunks: Shared<Chunk>,
     /// By content key.
     tablets: Shelf<Arc<PartTablets>>,
+    digests: Shelf<Arc<[TabletDigest]>>,
     batches: Shelf<Arc<BatchKeys>>,
     repositories: BTreeMap<u64, Known>,
     /// Oldest first.
@@ -128,6 +130,7 @@ impl Default for Entries {
             summaries: Shared::new(MAX_PART_BYTES),
             chunks: Shared::new(MAX_CHUNK_BYTES),
             tablets: Shelf::new(MAX_TABLET_BYTES),
+            digests: Shelf::new(MAX_TABLET_BYTES),
             batches: Shelf::new(MAX_OTHER_BYTES),
             repositories,
             replayed,
@@ -250,6 +253,16 @@ impl SummaryCache {
         let slot =
             Slot { bytes: SMALL_BYTES + value.bytes(), value, stat: Stat::UNLISTED, read_ms: None, used_ms: now_ms() };
         self.lock().tablets.put((ANYWHERE, key), slot);
+    }
+
+    pub(crate) fn digests(&self, key: Checksum) -> Option<Arc<[TabletDigest]>> {
+        self.lock().digests.get((ANYWHERE, key), Stat::UNLISTED, Source::Index, now_ms())
+    }
+
+    pub(crate) fn record_digests(&self, key: Checksum, value: Arc<[TabletDigest]>) {
+        let bytes = SMALL_BYTES + size_of_val(&*value);
+        let slot = Slot { bytes, value, stat: Stat::UNLISTED, read_ms: None, used_ms: now_ms() };
+        self.lock().digests.put((ANYWHERE, key), slot);
     }
 
     /// Gives `look` what has been checked of packs, and the key of this repository in it.

@@ -123,13 +123,33 @@ impl Repository {
     /// Like [`Repository::index_bases`]. Also adds up the `unchanged` partitions, and keeps up to 64 MiB of the records
     /// of the others.
     pub async fn read_bases(&self, bases: &[SnapshotInfo], unchanged: &HashSet<u64>) -> Result<BaseContents> {
+        self.read_bases_with(bases, unchanged, false).await
+    }
+
+    /// Like [`Repository::read_bases`], for backups in quick succession. It takes over a long listing of the last few minutes,
+    /// such as that of the base's commit. A pack that was lost since then fails the commit, and the next backup replaces it.
+    pub async fn read_recent_bases(&self, bases: &[SnapshotInfo], unchanged: &HashSet<u64>) -> Result<BaseContents> {
+        self.read_bases_with(bases, unchanged, true).await
+    }
+
+    async fn read_bases_with(
+        &self,
+        bases: &[SnapshotInfo],
+        unchanged: &HashSet<u64>,
+        takes_recent: bool,
+    ) -> Result<BaseContents> {
         let named = bases.iter().flat_map(|info| info.shared_prefixes.iter().flatten().chain([&info.pack_prefix]));
         let jobs = named.filter_map(|job| job.parse().ok()).collect();
-        let ((mut contents, all), unusable, listing) = futures::try_join!(
+        let recent = if takes_recent { self.recent_listing(&jobs) } else { Listing::default() };
+        let has_recent = !recent.jobs.is_empty();
+        let ((mut contents, all), unusable, mut listing) = futures::try_join!(
             self.read_base_parts(bases, unchanged).boxed(),
             self.unusable_objects(),
-            self.extend_listing(Listing::default(), &jobs)
+            self.extend_listing(recent, &jobs)
         )?;
+        if has_recent {
+            listing.forget_jobs_of(&all.missing(&listing.packs));
+        }
         contents.is_layered = bases.iter().any(|info| info.format >= crate::LAYERED_VERSION);
         contents.listing = self.extend_listing(listing, &all.jobs()).await?;
         let (index, stored) = (&mut contents.index, &contents.listing.packs);

@@ -223,7 +223,7 @@ impl Repository {
         self.check_own_folder(&SnapshotInfo { manifests, ..info.clone() }, &folder).await?;
         let references = guard.and(meta).and(references)?;
         let (unusable, mut listing) = (unusable?, listing?);
-        if draft.fresh_bases.is_none() && draft.origin.schedule.is_some() {
+        if draft.fresh_bases.is_none() && (draft.origin.schedule.is_some() || draft.origin.is_for_migration()) {
             let mut recent = self.recent_listing_for(&references);
             recent.packs.retain(|pack, _| !listing.jobs.contains(&pack.prefix()));
             listing.packs.append(&mut recent.packs);

@@ -209,7 +209,12 @@ impl Candidates {
     /// Reads the manifests of the `chosen` bases.
     pub(crate) async fn index(&self, repository: &Repository, job: &BackupJob, chosen: Vec<Base>) -> Result<Bases> {
         let infos: Vec<SnapshotInfo> = chosen.iter().map(|base| base.info.clone()).collect();
-        let (read_at, contents) = (Some(Instant::now()), repository.read_bases(&infos, &self.unchanged).await?);
+        let read_at = Some(Instant::now());
+        // A cutover's last pass follows the one before at once, and writes are paused until it ends.
+        let contents = match super::snapshot::origin(job).is_for_migration() {
+            true => repository.read_recent_bases(&infos, &self.unchanged).await?,
+            false => repository.read_bases(&infos, &self.unchanged).await?,
+        };
         let index = contents.index();
         if index.unusable.len() > MAX_LISTED_PACKS {
             return Ok(Bases::default());

@@ -103,6 +103,10 @@ impl Site {
     }
 
     async fn back_up(&mut self) {
+        self.try_back_up(false).await.unwrap();
+    }
+
+    async fn try_back_up(&mut self, is_pass: bool) -> coffer_stdx::Result<()> {
         let (run, all) = (self.runs, 0..self.tablets / PARTITION_TABLETS);
         let version = |id: u64| writer(run, id * PARTITION_TABLETS) + 2;
         let full = |id: u64| {
@@ -118,11 +122,18 @@ impl Site {
             (self.upload(&meta, all.clone().map(brief).collect()).await, run.checked_sub(1).map(snapshot));
         let infos =
             if let Some(base) = &base { vec![self.repository.read_info(base).await.unwrap()] } else { Vec::new() };
-        let contents = self.repository.read_bases(&infos, &all.skip(1).collect()).await.unwrap();
-        let mut draft = Draft::new(info, Origin::default(), base.as_slice());
+        let (unchanged, mut origin) = (all.skip(1).collect(), Origin::default());
+        let contents = if is_pass {
+            origin.database_properties.insert("cofferctl.for_migration".to_owned(), "0".to_owned());
+            self.repository.read_recent_bases(&infos, &unchanged).await?
+        } else {
+            self.repository.read_bases(&infos, &unchanged).await?
+        };
+        let mut draft = Draft::new(info, origin, base.as_slice());
         draft.sharing = Some(Sharing::new(&meta, &contents, base.as_slice()));
-        self.repository.confirm(self.repository.publish(draft).await.unwrap()).await.unwrap();
+        self.repository.confirm(self.repository.publish(draft).await?).await?;
         self.runs += 1;
+        Ok(())
     }
 
     async fn copy_to(&self, target: &Site) -> u64 {
@@ -345,4 +356,52 @@ async fn a_scheduled_copy_takes_a_pack_whose_size_a_repair_has_changed_since_the
     source.put(&source.path(0, tablet), longer.clone()).await;
     source.copy_to(&target).await;
     assert_eq!(target.bucket.stat(&target.path(0, tablet)).await.unwrap().bytes, longer.len() as u64);
+}
+
+#[tokio::test]
+async fn a_pass_of_a_migration_lists_the_packs_once_and_still_finds_a_lost_one() {
+    let mut site = Site::after_runs(2, LARGE, None).await;
+    let last_lane = (Request::List, site.path(0, 7).rsplit_once('/').unwrap().0.to_owned());
+    site.bucket.take_requests();
+    site.try_back_up(true).await.unwrap();
+    assert_eq!(site.bucket.take_requests().iter().filter(|request| **request == last_lane).count(), 1);
+
+    let lost = pack_of(0, LARGE - 1);
+    site.bucket.delete(&site.path(0, LARGE - 1), false).await.unwrap();
+    assert!(site.try_back_up(true).await.unwrap_err().message().contains(&lost.to_string()));
+    let base = [site.repository.read_info(&snapshot(2)).await.unwrap()];
+    assert_eq!(site.repository.read_recent_bases(&base, &[].into()).await.unwrap().index().unusable, [lost].into());
+}
+
+#[tokio::test]
+async fn a_standby_reads_the_layers_of_changed_parts_only() {
+    let site = Site::after_runs(2, LARGE, None).await;
+    let (open, wanted) = (&site.repository, [5].into());
+    let pack_reads = || {
+        let requests = site.bucket.take_requests();
+        requests.iter().filter(|(request, path)| *request == Request::Read && path.contains("/packs/")).count()
+    };
+    let mut reads = Vec::new();
+    for run in [0, 1] {
+        let (id, mut digests) = (snapshot(run), Vec::new());
+        let parts = open.read_info(&id).await.unwrap().manifests;
+        pack_reads();
+        for part in &parts {
+            let found = open.tablet_digests(&id, &part.name).await.unwrap();
+            digests.extend(found.iter().map(|one| (one.tablet_id, one.content)));
+        }
+        reads.push(pack_reads());
+        assert!(digests.into_iter().eq((0..LARGE).map(|tablet| (tablet, record(run, tablet).content_digest()))));
+
+        let mut records = Vec::new();
+        for part in &parts {
+            let mut reader = open.tablets(&id, &part.name).await.unwrap().only(&wanted);
+            while let Some(tablet) = reader.next().await.unwrap() {
+                records.push(tablet);
+            }
+        }
+        assert_eq!(records, [record(run, 5)]);
+        reads.push(pack_reads());
+    }
+    assert!(reads[1..].iter().all(|count| (1..reads[0]).contains(count)), "{reads:?}");
 }

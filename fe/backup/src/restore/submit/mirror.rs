@@ -20,7 +20,7 @@ use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Manifest parts that are read at once.
-const READS: usize = 4;
+const READS: usize = 16;
 
 /// The partitions of a snapshot.
 #[derive(Clone)]
@@ -41,9 +41,11 @@ impl Contents {
         let (snapshot, mut listing, mut digests) =
             (SnapshotId::new(&info.label, &info.timestamp)?, Listing::new(), HashMap::new());
         for some in info.manifests.chunks(READS) {
-            for part in try_join_all(some.iter().map(|part| read_part(open, &snapshot, &part.name))).await? {
-                digests.extend(part.iter().map(|(id, _, digest)| (*id, *digest)));
-                listing.push(part.into_iter().map(|(id, size, _)| (id, size)).collect());
+            for part in try_join_all(some.iter().map(|part| open.tablet_digests(&snapshot, &part.name))).await? {
+                digests.extend(part.iter().map(|one| (one.tablet_id, one.content)));
+                listing.push(
+                    part.iter().map(|one| (one.tablet_id, Size { bytes: one.bytes, files: one.files })).collect(),
+                );
             }
         }
         let mut partitions = HashMap::new();
@@ -61,14 +63,6 @@ impl Contents {
         }
         Ok((Contents { cluster: cluster_hash(&info.cluster_id), partitions }, listing))
     }
-}
-
-async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size, Checksum)>> {
-    let (mut part, mut found) = (open.tablets(snapshot, name).await?, Vec::new());
-    while let Some(tablet) = part.next().await? {
-        found.push((tablet.tablet_id, Size::of(&tablet), tablet.content_digest()));
-    }
-    Ok(found)
 }
 
 /// How a standby differs from a snapshot.
