@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from typing import NamedTuple
 
-from . import bill, large_pass, meter, pack_traffic, report
+from . import bill, large_cutover, large_pass, meter, pack_traffic, report
 from .bill import Work
 from .cluster import Cluster, Site, require, timed
 from .history.days import DATABASE, TABLE, Days
@@ -97,6 +97,8 @@ class Measurement:
             large_pass.measure(self.storage, self.schedule, self.unmeasured_hour, self.args.turns, weekly_bytes, self.figures)
         check_rows(self.cluster, self.table.rows())
         self.cluster.wait_for_archive()
+        if "cutover" in phases:
+            large_cutover.measure(self.storage, self.table, self.figures)
         self.cluster.kill()
         for repository in self.args.sources if "restore-one" in phases else ():
             with self.storage.cluster() as cluster:
