@@ -42,6 +42,8 @@ pub(super) struct Round {
     /// Number of partitions that are left to later rounds.
     pub(super) pending: u64,
     pub(super) rows_read: u64,
+    /// Number of partitions with rows that only an earlier process has compared.
+    pub(super) compared_earlier: u64,
     /// Floating-point SUM columns, which were not compared, as `table.column`.
     pub(super) inexact_columns: Vec<String>,
 }
@@ -110,6 +112,8 @@ pub(super) struct Verified {
     differed: BTreeMap<String, Instant>,
     /// The keys that have differed once in a follower. DDL since the backup may be the cause, so the next pass decides.
     suspected: BTreeSet<String>,
+    /// The keys of the partitions that this process has read whole.
+    read_whole: BTreeSet<String>,
     /// Whether a cutover has checked the files of the partitions that it does not read.
     has_checked_files: bool,
 }
@@ -130,6 +134,8 @@ impl Verified {
             self.check_files(link, &target).boxed().await?;
         }
         let compared = self.compare_all(link, steps(due, goal), goal, &mut round).boxed().await;
+        self.read_whole.retain(|key| self.known.contains_key(key));
+        round.compared_earlier = (self.known.len() - self.read_whole.len()) as u64;
         match compared::differing(self.known.values()) {
             Some(text) => Err(Error::corrupt(format!(
                 "{text}. To download the standby again, run once with --restore-property force_download=true"
@@ -259,6 +265,7 @@ impl Verified {
             let Some(Found { rows, differences }) = found else { continue };
             if differences.is_empty() {
                 self.suspected.remove(&due.key);
+                self.read_whole.extend(due.is_whole.then(|| due.key.clone()));
                 (round.partitions, round.pending, round.rows_read) =
                     (round.partitions + 1, round.pending - 1, round.rows_read + rows);
             } else if due.is_whole {

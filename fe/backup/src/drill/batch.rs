@@ -1,10 +1,11 @@
 //! Chooses the tablets that a drill restores, and divides them into batches. Pure.
 
-use coffer_fe_meta::catalog::drill::Position;
 use coffer_fe_sql::ast::{Objects, TableRef};
 use coffer_repo::{PartitionMeta, SnapshotMeta, TableMeta};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
+/// A partition's id and a bucket. Later snapshots of the database have the same ids.
+pub(super) type Position = (u64, usize);
 /// The bytes of the tablets of each partition, in bucket order.
 pub(super) type Sizes = HashMap<u64, Vec<u64>>;
 
@@ -130,11 +131,6 @@ pub(super) fn next<'a>(queue: &mut VecDeque<Part<'a>>, max_bytes: u64, max_table
     batch
 }
 
-/// Whether a drill reaches `goal` on its way from `from` to `to`, which may lead past the last tablet to the first.
-pub(super) fn reaches(from: Position, to: Position, goal: Position) -> bool {
-    if from < to { from < goal && goal <= to } else { from < goal || goal <= to }
-}
-
 pub(super) fn objects(batch: &[Part<'_>]) -> Objects {
     let mut tables: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in batch {
@@ -181,12 +177,6 @@ mod tests {
         let mut queue = starting_at(&whole(&snapshot), (0, 0), false);
         let batches = std::iter::from_fn(|| Some(ids(&next(&mut queue, 6, 100))).filter(|ids| !ids.is_empty()));
         assert_eq!(Vec::from_iter(batches), [&[10, 11][..], &[20, 21, 30], &[31, 32], &[33], &[40]]);
-    }
-
-    #[test]
-    fn a_goal_is_reached_after_the_last_tablet_too() {
-        let reached = |from, to| Vec::from_iter((1..6).filter(|goal| reaches((from, 0), (to, 0), (*goal, 0))));
-        assert_eq!([reached(2, 4), reached(4, 2), reached(3, 3)], [&[3, 4][..], &[1, 2, 5], &[1, 2, 3, 4, 5]]);
     }
 
     #[test]

@@ -94,7 +94,6 @@ fn next(state: &State, now_ms: u64, default_timeout_s: u64) -> Option<(u64, Exte
             let (rotation, detail) = (record.map(|record| record.rotation).unwrap_or_default(), &mut drill.detail);
             (detail.share, detail.next_bucket, detail.batch_bytes) =
                 (drill_share, rotation.next_bucket, rotation.batch_bytes);
-            detail.recheck_until = rotation.recheck_until;
             let (target, timeout_s) = (
                 VerifyTarget::Snapshot { label: backup.label.clone(), timestamp: None },
                 timeout_s.unwrap_or(default_timeout_s),

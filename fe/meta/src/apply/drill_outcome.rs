@@ -122,16 +122,10 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             // A later snapshot may share the wrong rows, so only a comparison clears them.
             let has_compared_all = drill.rows_compared == drill.rows_restored
                 && (drill.has_rechecked_database || state.rules < feature_version::CLAIMS);
-            let has_covered_faults = drill.schedule.is_none() || record.rotation.recheck_until.is_none();
-            if is_new_enough(record, drill, &order)
-                && has_covered_faults
-                && (!record.had_wrong_rows || has_compared_all)
-            {
+            if is_new_enough(record, drill, &order) && (!record.had_wrong_rows || has_compared_all) {
                 clear(record, drill);
             }
-            if drill.schedule.is_some() && state.rules < feature_version::COMPARISONS {
-                record.next = drill.next;
-            }
+            record.next = if drill.schedule.is_some() { drill.next } else { record.next };
             // A drill in any repository clears the finding of a dropped one.
             for (id, record) in state.resilience.drilled.get_or_default(db) {
                 if has_compared_all && !state.repositories.contains_key(id) && is_new_enough(record, drill, &order) {
@@ -150,7 +144,9 @@ fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, order: &BackupOrder
     let found_by = drill.wrong_snapshot.as_ref().map(|_| job);
     record.had_wrong_rows |= found_by.is_some() || drill.damage.iter().any(|fault| !fault.partitions.is_empty());
     record.clears_from = record.clears_from.max(found_by.or(record.clears_from.and(drill.backup_job)));
-    drill_rotation::go_back(record, drill);
+    if let Some(partition) = drill.first_faulty {
+        (record.next, record.rotation.next_bucket) = (partition, drill.detail.faulty_bucket);
+    }
 }
 
 /// Whether the drill's snapshot is new enough to clear the last failure.
@@ -168,7 +164,6 @@ fn clear(record: &mut DrillRecord, drill: &Drill) {
         record.failed_timestamp.clear();
     }
     (record.error, record.had_wrong_rows, record.clears_from) = (None, false, None);
-    record.rotation.recheck_until = None;
 }
 
 /// A finding of wrong rows outlives its repository, because copies share the rows and the location may be attached again.
@@ -190,7 +185,7 @@ pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
 mod tests {
     use super::*;
     use crate::apply::fixtures::Sample;
-    use crate::catalog::drill::{DrillDetail, WrongSnapshot};
+    use crate::catalog::drill::WrongSnapshot;
     use crate::catalog::verify::{DamagedObject, Share, VerifyMode, VerifyResult, VerifySpec, VerifyTarget};
     use crate::command::{Command, VerifyChange};
     use crate::error::Error;
@@ -280,37 +275,6 @@ mod tests {
         let mut record = DrillRecord::default();
         fail(&mut record, JobId(10), &drills[1], &order, "lost", 1);
         assert_eq!(drills.map(|drill| is_new_enough(&record, &drill, &order)), [false, true]);
-    }
-
-    /// Ends a drill under the current rules, and returns whether a failure stands, and where the next scheduled drill starts.
-    fn after(sample: &mut Sample, is_scheduled: bool, drill: Drill) -> (bool, u64) {
-        let job = start(sample, Drill { schedule: is_scheduled.then(|| "s".to_owned()), ..drill });
-        sample.state.rules = feature_version::COMPARISONS;
-        finish(sample, job);
-        let record = &sample.state.resilience.drilled[&sample.db][&sample.repository];
-        (record.error.is_some(), record.next)
-    }
-
-    #[test]
-    fn scheduled_drills_clear_a_failure_only_when_they_are_past_all_tablets_that_may_be_faulty() {
-        let failed = |first, end, recheck_until| {
-            let mut drill = Drill { first_faulty: Some(first), ..with_wrong_rows() };
-            drill.damage[0].partitions.clear();
-            Drill { detail: DrillDetail { faulty_end: Some((end, 0)), recheck_until, ..drill.detail }, ..drill }
-        };
-        let passed = |next, recheck_until, has_passed_faulty| Drill {
-            next,
-            detail: DrillDetail { recheck_until, has_passed_faulty, ..DrillDetail::default() },
-            ..Drill::default()
-        };
-        let (mut sample, until) = (Sample::new(), Some((90, 0)));
-        assert_eq!(after(&mut sample, false, failed(10, 90, None)), (true, 10));
-        assert_eq!(after(&mut sample, true, passed(500, None, false)), (true, 10), "it began before the failure");
-        assert_eq!(after(&mut sample, true, failed(10, 11, until)), (true, 10));
-        assert_eq!(after(&mut sample, true, passed(50, until, false)), (true, 50));
-        assert_eq!(after(&mut sample, true, passed(95, until, true)), (false, 95));
-        assert_eq!(after(&mut sample, true, failed(95, 99, None)), (true, 95));
-        assert_eq!(after(&mut sample, false, Drill::default()), (false, 95), "a manual drill covers everything");
     }
 
     #[test]

@@ -15,11 +15,7 @@ pub(super) fn advance(record: &mut DrillRecord, job: &VerifyJob, drill: &Drill) 
         bytes @ 1.. if has_timed_out => bytes.div_ceil(TIMEOUT_DIVISOR),
         _ => detail.batch_bytes,
     };
-    // If another drill has found faults meanwhile, the next one starts at those.
-    if detail.recheck_until == rotation.recheck_until || rotation.recheck_until.is_none() {
-        (record.next, rotation.next_bucket) = (drill.next, detail.next_bucket);
-        rotation.recheck_until.take_if(|_| detail.has_passed_faulty);
-    }
+    (record.next, rotation.next_bucket) = (drill.next, detail.next_bucket);
     if drill.bytes == 0 && job.error.is_some() {
         return;
     }
@@ -41,14 +37,4 @@ pub(super) fn advance(record: &mut DrillRecord, job: &VerifyJob, drill: &Drill) 
         Some(0) => (with(round, drill.bytes), none),
         Some(after) => (with(round, drill.bytes.saturating_sub(after)), with(none, after)),
     };
-}
-
-/// Lets the next scheduled drills go over the tablets in which `drill` has found faults.
-pub(super) fn go_back(record: &mut DrillRecord, drill: &Drill) {
-    let (Some(partition), rotation, detail) = (drill.first_faulty, &mut record.rotation, drill.detail) else { return };
-    (record.next, rotation.next_bucket) = (partition, detail.faulty_bucket);
-    // A scheduled drill stops at its first fault, so those of an earlier drill may lie further on.
-    let is_short =
-        drill.schedule.is_some() && (!detail.has_passed_faulty || detail.recheck_until != rotation.recheck_until);
-    rotation.recheck_until = rotation.recheck_until.filter(|_| is_short).or(detail.faulty_end);
 }

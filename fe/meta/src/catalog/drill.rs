@@ -2,7 +2,7 @@
 
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::DamagedObject;
-use coffer_proto::ids::{DbId, JobId, PartitionId};
+use coffer_proto::ids::{DbId, JobId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,13 +70,7 @@ pub struct Drill {
     /// Empty before feature version 20.
     #[serde(default, skip_serializing_if = "is_default")]
     pub detail: DrillDetail,
-    /// The versions that it has yet to compare, which the backends keep. Empty before feature version 20, and once it has ended.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub pinned: BTreeMap<PartitionId, u64>,
 }
-
-/// A partition's id in the snapshot, and a bucket. Later snapshots of the database have the same ids.
-pub type Position = (u64, usize);
 
 /// What a drill needs to advance by tablets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,14 +92,6 @@ pub struct DrillDetail {
     pub divides_partition: bool,
     /// The bytes of the tablets that are each larger than the drill's limit.
     pub oversized_bytes: u64,
-    /// The position after the last tablet that may be faulty.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub faulty_end: Option<Position>,
-    /// [`DrillRotation::recheck_until`] when the drill started, and whether it has come that far.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recheck_until: Option<Position>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_passed_faulty: bool,
 }
 
 /// What the scheduled drills have restored in one rotation through a database's partitions.
@@ -134,9 +120,6 @@ pub struct DrillRotation {
     pub round: DrillRound,
     /// The round before, which has reached the last tablet.
     pub last_round: DrillRound,
-    /// After a drill has found faults: the position that scheduled drills must reach before one of them clears the failure.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub recheck_until: Option<Position>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -218,7 +218,9 @@ async fn a_cutover_reads_only_what_no_follower_has_found_equal() -> Outcome {
     assert!(pair.promote(&["--dry-run"]).await?.contains("sales.p02 differs"));
 
     source.run("INSERT INTO shop.sales (id, day) VALUES (-1, '2024-01-01')").await?;
-    pair.run(&["--cutover"], 0).await?;
+    assert!(
+        pair.run(&["--cutover"], 0).await?.contains("partition(s) have rows that only an earlier run has compared")
+    );
     let doubted: u64 = source.scalar("SELECT count(*) FROM shop.sales PARTITION (p02)").await?.parse()?;
     assert_eq!(rows_read(&pair)?, doubted + 1);
     Ok(())

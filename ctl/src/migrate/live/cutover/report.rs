@@ -65,7 +65,14 @@ impl<'a> Report<'a> {
         let inexact =
             self.passes.last().map(|last| &last.verified.inexact_columns).filter(|columns| !columns.is_empty());
         let inexact = inexact.map(|columns| format!("floating-point sums are not compared: {}", columns.join(", ")));
-        all.into_iter().map(|warning| format!("warning: {warning}")).chain(inexact).collect()
+        let earlier = self.passes.last().map(|last| last.verified.compared_earlier).filter(|count| *count > 0);
+        let earlier = earlier.map(|count| {
+            format!(
+                "{count} partition(s) have rows that only an earlier run has compared. Their files seem unchanged, but were \
+                 not read again; keep the source until the target's scrub has read them, which takes a week by default"
+            )
+        });
+        all.into_iter().map(|warning| format!("warning: {warning}")).chain(inexact).chain(earlier).collect()
     }
 
     fn text(&self) -> String {
