@@ -35,7 +35,13 @@ pub(super) fn outcome(state: &State, id: JobId) -> Option<Result<Finished>> {
         (None, Some(copy)) if copy.failed > 0 => format!("could not copy {} snapshot(s)", copy.failed),
         (None, _) => {
             let summary = copy.map(|copy| format!("{} snapshot(s) copied, {} unchanged", copy.copied, copy.unchanged));
-            let summary = summary.or((job.kind.family() == Kind::Verify).then(|| "No damage found".to_owned()));
+            let checked = match state.verifications.get(&id).and_then(|job| job.result.as_ref()) {
+                Some(result) if result.repaired_packs > 0 => {
+                    format!("{} pack(s) repaired, and no damage is left", result.repaired_packs)
+                }
+                _ => "No damage found".to_owned(),
+            };
+            let summary = summary.or((job.kind.family() == Kind::Verify).then_some(checked));
             return Some(Ok(Finished { label: job.label.to_owned(), summary, warnings: job.warnings.to_vec() }));
         }
     };
