@@ -163,8 +163,8 @@ impl State {
         for (_, pinned) in running.flat_map(|job| job.loaded_partitions()) {
             floors.entry(pinned.id).and_modify(|floor| *floor = pinned.visible_version.min(*floor));
         }
-        for (partition, version) in self.resilience.drills.values().flat_map(|drill| &drill.pinned) {
-            floors.entry(*partition).and_modify(|floor| *floor = (*version).min(*floor));
+        for (partition, version) in self.drilled_versions() {
+            floors.entry(partition).and_modify(|floor| *floor = version.min(*floor));
         }
         let mut starts = BTreeMap::new();
         for (db, journal) in &self.history.journals {
@@ -181,6 +181,23 @@ impl State {
             }
         }
         floors
+    }
+
+    /// The versions that running drills have yet to compare. One that has not read its snapshot yet may need any of its database.
+    fn drilled_versions(&self) -> Vec<(PartitionId, u64)> {
+        let mut found = Vec::new();
+        for (id, drill) in &self.resilience.drills {
+            let Some(job) = self.verifications.get(id).filter(|job| !job.is_over()) else { continue };
+            found.extend(drill.pinned.iter().map(|(partition, version)| (*partition, *version)));
+            let is_drilled = |db: DbId| match drill.db {
+                Some(drilled) => drilled == db,
+                None => self.recent_backups(db).any(|past| past.label == job.label()),
+            };
+            let databases = self.databases.values().filter(|one| drill.snapshot_partitions == 0 && is_drilled(one.id));
+            let partitions = databases.flat_map(|one| one.tables.values()).flat_map(|table| table.partitions.keys());
+            found.extend(partitions.map(|partition| (*partition, FIRST_VERSION)));
+        }
+        found
     }
 
     /// The archives that this cluster writes to a repository.

@@ -117,6 +117,23 @@ async fn a_drill_finds_a_lost_and_a_doubled_row() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_drill_of_other_tables_does_not_clear_a_failure() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    db.load_and_back_up("s").await?;
+    db.files("packs").iter().try_for_each(|pack| rot(pack))?;
+    assert!(drill(&db, DRILL).await?.get("Status").starts_with("[CORRUPT"));
+    db.create_table("u", "DUPLICATE").await?;
+    db.load("u", 1).await?;
+    for (label, clauses, status) in [("other", "ON (u)", "FAILED"), ("all", "", "OK")] {
+        db.run(&format!("BACKUP SNAPSHOT d.{label} TO d {clauses} PROPERTIES ('wait' = 'true')")).await?;
+        assert_eq!(drill(&db, &DRILL.replace(" s ", &format!(" {label} "))).await?.get("Status"), "[OK]");
+        assert_eq!(db.protection().await?.get("DrillStatus"), status);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_drill_stays_hidden_and_cleans_up_after_a_cancel_and_a_crash() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;

@@ -3,6 +3,7 @@
 use coffer_fe_sql::ast::{Objects, TableRef};
 use coffer_repo::{PartitionMeta, SnapshotMeta, TableMeta};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::ops::Range;
 
 /// A partition's id and a bucket. Later snapshots of the database have the same ids.
 pub(super) type Position = (u64, usize);
@@ -37,13 +38,17 @@ impl<'a> Part<'a> {
         &self.partition.tablets[self.first_bucket..][..self.sizes.len()]
     }
 
+    pub(super) fn buckets(self) -> Range<usize> {
+        self.first_bucket..self.first_bucket + self.sizes.len()
+    }
+
     pub(super) fn start(self) -> Position {
         (self.partition.id, self.first_bucket)
     }
 
     /// The position after its last tablet.
     pub(super) fn end(self) -> Position {
-        let bucket = self.first_bucket + self.sizes.len();
+        let bucket = self.buckets().end;
         if bucket < self.partition.tablets.len() { (self.partition.id, bucket) } else { (self.partition.id + 1, 0) }
     }
 

@@ -151,17 +151,18 @@ impl<'a> Runner<'a> {
 
     /// Moves the position past a batch of the `fitting` tablets.
     fn advance(&mut self, batch: &[Part<'_>], fitting: &[Part<'_>]) {
-        let drill = &mut self.drill;
+        let (drill, repository) = (&mut self.drill, self.job.spec.repository);
+        let faulty = |state: &State| Some(state.extensions().drilled.get(&drill.db?)?.get(&repository)?.faulty.clone());
+        let faulty = self.context.meta.view(faulty).unwrap_or_default();
         for part in batch {
             let is_last = fitting.last().is_some_and(|last| last.end() == part.end());
             let after_end = drill.detail.bytes_after_end.map(|bytes| bytes + part.bytes());
             drill.detail.bytes_after_end = after_end.or(is_last.then_some(0));
-            let reaches = |goal| batch::reaches((drill.next, drill.detail.next_bucket), part.end(), goal);
-            drill.detail.has_passed_faulty |= drill.detail.recheck_until.is_some_and(reaches);
+            if faulty.has(part.partition.id) {
+                drill.rechecked.append(part.partition.id, part.buckets());
+            }
             (drill.next, drill.detail.next_bucket) = part.end();
         }
-        // The faulty tablets may no longer exist.
-        drill.detail.has_passed_faulty |= drill.bytes >= batch::bytes(fitting);
         drill.detail.running_bytes = 0;
     }
 
@@ -284,7 +285,7 @@ impl<'a> Runner<'a> {
             (drill.backup_job, drill.wrong_snapshot) = (None, None);
         }
         if self.context.meta.view(|state| state.rules < COMPARISONS) {
-            (drill.detail, drill.pinned) = Default::default();
+            (drill.detail, drill.pinned, drill.faulty, drill.rechecked) = Default::default();
         }
         self.context.propose(Extension::DrillProgress { job: self.job.id, drill }).await.map(drop)
     }
@@ -389,9 +390,9 @@ impl<'a> Runner<'a> {
         self.drill.uncompared.entry(what).or_insert((0, example)).0 += 1;
     }
 
-    /// Lets the next scheduled drill start at the first faulty part, and keeps the failure until one is past the last.
+    /// Lets the next scheduled drill start at the first faulty part, and keeps the failure until this one is restored again.
     fn note_faulty(&mut self, part: Part<'_>) {
-        self.drill.detail.faulty_end = Some(part.end());
+        self.drill.faulty.add(part.partition.id, part.buckets());
         if self.drill.first_faulty.is_none() {
             let (partition, bucket) = part.start();
             (self.drill.first_faulty, self.drill.detail.faulty_bucket) = (Some(partition), bucket);

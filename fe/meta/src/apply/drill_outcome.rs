@@ -1,7 +1,7 @@
 //! How the result of a restore drill reaches its database.
 
 use super::drill_rotation;
-use crate::catalog::drill::{Drill, DrillRecord, DrillRotation};
+use crate::catalog::drill::{Buckets, Drill, DrillRecord};
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
@@ -122,10 +122,15 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
             // A later snapshot may share the wrong rows, so only a comparison clears them.
             let has_compared_all = drill.rows_compared == drill.rows_restored
                 && (drill.has_rechecked_database || state.rules < feature_version::CLAIMS);
-            if is_new_enough(record, drill, &order) && (!record.had_wrong_rows || has_compared_all) {
-                clear(record, drill);
-            }
             record.next = if drill.schedule.is_some() { drill.next } else { record.next };
+            if is_new_enough(record, drill, &order) {
+                drill_rotation::recheck(record, drill, state.databases.get(&db));
+                // Wrong rows take a drill of the whole database, which has the faulty tablets too.
+                let is_disproved = if record.had_wrong_rows { has_compared_all } else { record.faulty.0.is_empty() };
+                if is_disproved {
+                    clear(record, drill);
+                }
+            }
             // A drill in any repository clears the finding of a dropped one.
             for (id, record) in state.resilience.drilled.get_or_default(db) {
                 if has_compared_all && !state.repositories.contains_key(id) && is_new_enough(record, drill, &order) {
@@ -144,6 +149,7 @@ fn fail(record: &mut DrillRecord, job: JobId, drill: &Drill, order: &BackupOrder
     let found_by = drill.wrong_snapshot.as_ref().map(|_| job);
     record.had_wrong_rows |= found_by.is_some() || drill.damage.iter().any(|fault| !fault.partitions.is_empty());
     record.clears_from = record.clears_from.max(found_by.or(record.clears_from.and(drill.backup_job)));
+    drill.faulty.0.iter().for_each(|(partition, buckets)| record.faulty.add(*partition, buckets.clone()));
     if let Some(partition) = drill.first_faulty {
         (record.next, record.rotation.next_bucket) = (partition, drill.detail.faulty_bucket);
     }
@@ -164,6 +170,7 @@ fn clear(record: &mut DrillRecord, drill: &Drill) {
         record.failed_timestamp.clear();
     }
     (record.error, record.had_wrong_rows, record.clears_from) = (None, false, None);
+    record.faulty = Buckets::default();
 }
 
 /// A finding of wrong rows outlives its repository, because copies share the rows and the location may be attached again.
@@ -172,7 +179,7 @@ pub(super) fn repository_dropped(state: &mut State, dropped: RepositoryId) {
         let Some(mut kept) = records.remove(&dropped) else { continue };
         if state.rules >= feature_version::CLAIMS && kept.has_suspects() {
             kept.error.take_if(|_| !kept.had_wrong_rows);
-            kept.rotation = DrillRotation::default();
+            (kept.rotation, kept.faulty) = Default::default();
             records.insert(
                 dropped,
                 DrillRecord { passed_ms: 0, recovery_ms: None, cancelled: None, scheduled_ms: None, next: 0, ..kept },
@@ -275,6 +282,52 @@ mod tests {
         let mut record = DrillRecord::default();
         fail(&mut record, JobId(10), &drills[1], &order, "lost", 1);
         assert_eq!(drills.map(|drill| is_new_enough(&record, &drill, &order)), [false, true]);
+    }
+
+    #[test]
+    fn a_failure_stands_until_drills_have_restored_all_live_tablets_that_may_be_faulty() {
+        let mut sample = Sample::new();
+        let live = sample.state.databases[&sample.db].tables[&sample.table].partitions.keys().next().unwrap().0;
+        let buckets = |partition, range| Buckets([(partition, range)].into());
+        let failed = |partition, range| {
+            let mut drill = Drill { faulty: buckets(partition, range), ..with_wrong_rows() };
+            drill.damage[0].partitions.clear();
+            drill
+        };
+        let passed = |partition, range| Drill { rechecked: buckets(partition, range), ..Drill::default() };
+        for (step, (drill, stands)) in [
+            (failed(live, 4..6), true),
+            (failed(live, 1..2), true),
+            (failed(u64::MAX, 0..1), true),
+            (Drill::default(), true),
+            (passed(live, 0..3), true),
+            (passed(live, 4..9), true),
+            (passed(live, 3..4), false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let job = start(&mut sample, drill);
+            finish(&mut sample, job);
+            let record = &sample.state.resilience.drilled[&sample.db][&sample.repository];
+            assert_eq!(record.error.is_some(), stands, "step {step}: {record:?}");
+        }
+    }
+
+    #[test]
+    fn a_drill_keeps_all_versions_of_its_database_until_it_has_named_its_own() {
+        let mut sample = Sample::new();
+        let table = sample.state.databases.get_mut(&sample.db).unwrap().tables.get_mut(&sample.table).unwrap();
+        let id = *table.partitions.keys().next().unwrap();
+        table.partitions.get_mut(&id).unwrap().visible_version = 9;
+        let floor = |sample: &Sample| sample.state.floors(&[id].into(), 1)[&id];
+        let job = start(&mut sample, Drill::default());
+        assert_eq!(floor(&sample), 1);
+        let drill = Drill { db: Some(sample.db), snapshot_partitions: 1, pinned: [(id, 5)].into(), ..Drill::default() };
+        crate::apply::drill::record_progress(&mut sample.state, job, &drill, 1).unwrap();
+        assert_eq!(floor(&sample), 5);
+        sample.ok(&Command::CancelJob { job, error: (&Error::cancelled("by a user")).into(), now_ms: 2 });
+        assert_eq!(floor(&sample), 9);
     }
 
     #[test]

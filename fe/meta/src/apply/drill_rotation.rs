@@ -1,8 +1,10 @@
 //! Records how far the scheduled drills of a database have come. Pure.
 
+use crate::catalog::database::Database;
 use crate::catalog::drill::{Drill, DrillRecord, DrillRound};
 use crate::catalog::verify::VerifyJob;
 use crate::error::ErrorKind;
+use coffer_proto::ids::PartitionId;
 
 /// After a timeout, the next drill starts with the interrupted batch's size divided by this.
 const TIMEOUT_DIVISOR: u64 = 4;
@@ -37,4 +39,21 @@ pub(super) fn advance(record: &mut DrillRecord, job: &VerifyJob, drill: &Drill) 
         Some(0) => (with(round, drill.bytes), none),
         Some(after) => (with(round, drill.bytes.saturating_sub(after)), with(none, after)),
     };
+}
+
+/// Removes what a passed `drill` has restored from the faulty tablets, and those that the database no longer has.
+pub(super) fn recheck(record: &mut DrillRecord, drill: &Drill, database: Option<&Database>) {
+    let tables = || database.into_iter().flat_map(|database| database.tables.values());
+    record.faulty.0.retain(|id, faulty| {
+        match drill.rechecked.0.get(id) {
+            Some(restored) if restored.start <= faulty.start => faulty.start = faulty.start.max(restored.end),
+            Some(restored) if restored.end >= faulty.end => faulty.end = faulty.end.min(restored.start),
+            _ => {}
+        }
+        faulty.start < faulty.end && tables().any(|table| table.partitions.contains_key(&PartitionId(*id)))
+    });
+    // Without progress, the rotation goes on. The schedule's snapshots may lack the remaining tablets.
+    if let Some((id, faulty)) = record.faulty.0.first_key_value().filter(|_| !drill.rechecked.0.is_empty()) {
+        (record.next, record.rotation.next_bucket) = (*id, faulty.start);
+    }
 }

@@ -2,9 +2,10 @@
 
 use crate::catalog::schedule::Failure;
 use crate::catalog::verify::DamagedObject;
-use coffer_proto::ids::{DbId, JobId};
+use coffer_proto::ids::{DbId, JobId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// The schedule property that turns on drills.
 pub const DRILL_EVERY: &str = "drill_every";
@@ -14,6 +15,8 @@ pub const DRILL_SPACE_LIMIT: &str = "drill_space_limit";
 pub const WRONG_ROWS: &str = "A drill found wrong rows in a backup of this database, so check the restored rows; see SHOW VERIFY and SHOW SNAPSHOT";
 /// No statement can create a database whose name starts with an underscore.
 const DATABASE_PREFIX: &str = "__drill_";
+/// The most partitions in [`Buckets`]. Drills go by partition id, so they pass the forgotten ones on their way to the others.
+const MAX_FAULTY_PARTITIONS: usize = 1_000;
 
 /// The name of a drill's hidden database.
 pub fn database_of(job: JobId) -> String {
@@ -70,6 +73,44 @@ pub struct Drill {
     /// Empty before feature version 20.
     #[serde(default, skip_serializing_if = "is_default")]
     pub detail: DrillDetail,
+    /// The versions that it has yet to compare, which the backends keep. Empty before feature version 20, and once it has ended.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pinned: BTreeMap<PartitionId, u64>,
+    /// The tablets that may be at fault. This and `rechecked` are empty before feature version 20.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub faulty: Buckets,
+    /// What it has restored of the partitions in [`DrillRecord::faulty`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rechecked: Buckets,
+}
+
+/// Consecutive buckets of some partitions, by the partitions' ids in a snapshot. Later snapshots have the same ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Buckets(pub(crate) BTreeMap<u64, Range<usize>>);
+
+impl Buckets {
+    /// Also adds the buckets between these and the partition's earlier ones. When full, it forgets the lowest partition.
+    pub fn add(&mut self, partition: u64, buckets: Range<usize>) {
+        let known = self.0.entry(partition).or_insert(buckets.clone());
+        *known = known.start.min(buckets.start)..known.end.max(buckets.end);
+        if self.0.len() > MAX_FAULTY_PARTITIONS {
+            self.0.pop_first();
+        }
+    }
+
+    /// Like [`Buckets::add`], but only if that leaves no gap. Otherwise the new buckets replace the earlier ones.
+    pub fn append(&mut self, partition: u64, buckets: Range<usize>) {
+        if self.0.get(&partition).is_some_and(|known| known.end < buckets.start || buckets.end < known.start) {
+            self.0.remove(&partition);
+        }
+        self.add(partition, buckets);
+    }
+
+    /// Whether it has a bucket of this partition.
+    pub fn has(&self, partition: u64) -> bool {
+        self.0.contains_key(&partition)
+    }
 }
 
 /// What a drill needs to advance by tablets.
@@ -185,6 +226,9 @@ pub struct DrillRecord {
     /// Empty before feature version 20.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rotation: DrillRotation,
+    /// The tablets that drills must restore again before one of them clears `error`. Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub faulty: Buckets,
 }
 
 impl DrillRecord {
