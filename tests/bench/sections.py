@@ -43,7 +43,7 @@ ALL = [
     Section("migration-aged", "tests/bench/migration cutover --days 30"),
     Section("migration-followed", "tests/bench/migration followed --mib 100 --rounds 3"),
     Section("migration-site-c", "tests/bench/fleet aged --site C --days 3 --scale 100 10 --phases cutover"),
-    Section("drill", "tests/bench/recovery drill"),
+    Section("drill", "tests/bench/recovery drill --rounds 3"),
     Section("native", f"{NATIVE} space speed files --tls --mib 256 --snapshots 10 --rounds 5 --files 100000"),
     Section("fleet-site-b", "tests/bench/fleet aged --site B --phases status restore-one restore-all --sources safe"),
     Section("fleet-site-c", "tests/bench/fleet aged --site C --lock --scale 100 10 --phases run one-row restore-one --sources safe"),

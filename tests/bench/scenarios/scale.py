@@ -18,7 +18,7 @@ LOADING, IDLE, SMALL_LOAD, BACKUP = "creating and loading", "an idle second", "o
 SECOND_BACKUP = "a second full BACKUP"
 FIRST_RUN = "the schedule's first run"
 REPOSITORY = "manual"
-MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH = 1.2, 1.5
+MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH, MAX_FIRST_RUN_OVER_BACKUP = 1.2, 1.5, 15
 
 
 def measure(cluster: Cluster, count: int, args: argparse.Namespace) -> dict[str, float]:
@@ -70,6 +70,9 @@ def run(site: Site, args: argparse.Namespace) -> None:
     for count in sorted(set(args.tables)):
         with site.repository() as safe, site.cluster(safe, args.backends, not args.direct, attach=False, health_check=True) as cluster:
             totals[count] = measure(cluster, count, args)
+            if count == many and totals[many][BACKUP]:
+                ratio = totals[many][FIRST_RUN] / totals[many][BACKUP]
+                report.at_most(f"CPU of {FIRST_RUN} / of {BACKUP}, most tablets", ratio, MAX_FIRST_RUN_OVER_BACKUP, digits=1)
             if count == many and few < many:
                 compare(totals[few], totals[many], many / few)
             if count == many and args.keep:
