@@ -11,6 +11,7 @@
 
 mod direct;
 mod dirs;
+mod owner;
 mod publish;
 mod temp_owner;
 mod walk;

@@ -5,7 +5,7 @@
 //! Directories known to be durable are cached, so a typical put syncs only one directory. If another process removes an
 //! empty directory between the check and the write, the write is retried.
 
-use super::temp_owner;
+use super::{owner, temp_owner};
 use crate::path::TEMPORARY;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
@@ -146,7 +146,7 @@ impl Dirs {
         }
         let Some(parent) = dir.parent() else { return Ok(()) };
         self.make(durable, parent)?;
-        match fs::create_dir(dir) {
+        match owner::create_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => drop(sweep(dir)),
             other => other.context(|| format!("create directory {}", dir.display()))?,
         }

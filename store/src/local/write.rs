@@ -5,7 +5,7 @@
 use super::direct::{self, MIN_DIRECT_BYTES};
 use super::dirs::Dirs;
 use super::publish::{self, Published};
-use super::temp_owner;
+use super::{owner, temp_owner};
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
@@ -38,7 +38,7 @@ impl Pending {
         }
         let path = target.with_file_name(temp_owner::name());
         let file = dirs
-            .with_parent(&path, || File::create_new(&path))
+            .with_parent(&path, || File::create_new(&path).and_then(|file| owner::inherit(&file, &path).map(|()| file)))
             .context(|| format!("create a file for {}", target.display()))?;
         Ok(Pending {
             file,
