@@ -10,6 +10,8 @@ const FORMATS: [&str; 4] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-
 /// The last second of the year 9999, beyond which snapshot timestamps would no longer sort as text.
 const MAX_SECONDS: u64 = 253_402_300_799;
 const MAX_QUOTED_CHARS: usize = 64;
+/// A time that is at most this far ahead means now: it includes its whole second, and the client has another clock.
+const MAX_AHEAD_MS: u64 = 2_000;
 
 /// Abbreviations that are also zone names. They are ambiguous: the user may mean another region, or write the standard
 /// time's abbreviation for a date in daylight-saving time.
@@ -41,6 +43,20 @@ pub fn parse_at(text: &str, session_zone: &str, now_ms: u64) -> Result<u64> {
              \"2026-11-22 16:18:12 America/Chicago\" or \"2026-11-22-16-18-12\" (UTC, as in SHOW SNAPSHOT), or a relative one as \"-10 MINUTE\"",
         )
     })
+}
+
+/// Says that `text`, which was parsed as `at_ms`, is in the future, and in which time zone it was read. `None` if it is not.
+pub fn in_future(text: &str, session_zone: &str, at_ms: u64, now_ms: u64) -> Option<String> {
+    let ahead_s = at_ms.checked_sub(now_ms).filter(|ahead_ms| *ahead_ms > MAX_AHEAD_MS)? / 1_000;
+    let ahead = match ahead_s {
+        0..120 => format!("{ahead_s} seconds"),
+        120..7_200 => format!("{} minutes", (ahead_s + 30) / 60),
+        _ => format!("{} hours", (ahead_s + 1_800) / 3_600),
+    };
+    let given = split(text.trim()).map(|(_, suffix)| suffix.trim()).filter(|suffix| !suffix.is_empty());
+    let zone = given
+        .map_or_else(|| format!("the session's time zone, {session_zone}"), |zone| format!("the time zone {zone}"));
+    Some(format!("the time '{}' is {ahead} in the future when it is read in {zone}", text.trim()))
 }
 
 /// Why the time zone `suffix` (or the session's zone, if it is empty) is ambiguous; `None` if it is not.

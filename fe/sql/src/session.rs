@@ -190,9 +190,17 @@ fn assignment(cursor: &mut Cursor<'_>, user_value: fn(&mut Cursor<'_>) -> Result
     } else if global && [SHOW_DIALECT, REBUILD_LOST_TABLETS].contains(&name.as_str()) {
         name.insert_str(0, GLOBAL);
     } else if global {
-        return Err(Error::not_supported(format!(
-            "SET GLOBAL is not supported: set '{name}' in the session, or in the configuration of the frontends"
-        )));
+        let option = match name.as_str() {
+            "wait_timeout" | "interactive_timeout" => ", or wait_timeout_s in the configuration of the frontends",
+            "max_connections" => {
+                return Err(Error::not_supported(
+                    "SET GLOBAL is not supported: set max_connections in the configuration of the frontends",
+                ));
+            }
+            "time_zone" => ". A backup schedule has its own property time_zone",
+            _ => "",
+        };
+        return Err(Error::not_supported(format!("SET GLOBAL is not supported: set '{name}' in each session{option}")));
     }
     if !cursor.eat_token(&Token::Eq) {
         cursor.need_token(&Token::Assignment)?;

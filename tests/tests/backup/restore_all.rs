@@ -269,7 +269,10 @@ async fn a_restore_that_falls_short_of_its_time_warns_and_exact_refuses_it() -> 
     db.start_archive("1 SECOND").await?;
     let moments = db.moments(&["DELETE FROM t WHERE k < 3", "DELETE FROM t WHERE k < 6"]).await?;
     // Only the source knows that nothing has changed since the last record.
-    let [within, after] = [&moments[0].time, "2200-01-01"].map(|time| restore(time, true));
+    let [within, after] = [&moments[0].time, &db.moment().await?.time].map(|time| restore(time, true));
+    db.check_refused(&restore("2200-01-01", true), "in the future when it is read in the session's time zone, UTC")
+        .await?;
+    assert!(db.sql().table(&restore("2200-01-01", false)).await?.concat().concat().contains("in the future"));
     db.sql().table(&after).await?;
     other.cluster.sql().table(&within).await?;
     assert!(other.cluster.sql().error(&after).await?.message.contains("exactly"));

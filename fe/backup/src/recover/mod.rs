@@ -16,9 +16,9 @@ use crate::repository::findings::Findings;
 use crate::repository::flush::flush;
 use crate::repository::points::{self, Listing};
 use crate::repository::weakening;
-use crate::restore::submit::as_of;
 use crate::restore::submit::point::Search;
 use crate::restore::submit::properties::{self, parse_bool};
+use crate::restore::submit::until;
 use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -53,6 +53,8 @@ struct Options {
     is_exact: bool,
     cluster_id: Option<String>,
     until_ms: Option<u64>,
+    /// The warning for a time in the future.
+    in_future: Option<String>,
     for_jobs: Properties,
 }
 
@@ -64,12 +66,15 @@ impl Options {
             ["reserve_dynamic_partition_enable", "reserve_colocate"].map(|key| (key.to_owned(), true.to_string())),
         );
         properties::read(&for_jobs, 0)?;
+        let is_exact = properties::take_exact(&mut left, statement.as_of.is_some())?;
+        let (until_ms, in_future) = until::read(statement.as_of.as_deref(), zone, is_exact)?;
         let options = Options {
             overwrite: parse_bool("overwrite", left.remove("overwrite"))?,
             allow_partial: parse_bool(ALLOW_PARTIAL, left.remove(ALLOW_PARTIAL))?,
-            is_exact: properties::take_exact(&mut left, statement.as_of.is_some())?,
+            is_exact,
             cluster_id: left.remove("cluster_id"),
-            until_ms: statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?,
+            until_ms,
+            in_future,
             for_jobs,
         };
         none_left("restore", &left).map(|()| options)
@@ -142,6 +147,7 @@ async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &
     changes.extend(doubts(&cluster, &unreadable, &listing.strays));
     changes.extend(unread::warnings(&cluster, listing, oldest_ms, options.until_ms).boxed().await?);
     changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, Dating::at(&listing.state, now_ms())));
+    changes.extend(options.in_future.iter().map(|detail| change("WARNING", "CLUSTER", "", detail)));
     changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
     Ok(Recovery { accounts, steps, changes })
 }

@@ -42,6 +42,21 @@ pub fn warnings(timing: Option<&Timing>, properties: &BTreeMap<String, String>) 
     quartz.into_iter().chain(properties.get(TIME_ZONE).and_then(|name| zone::ambiguity(name))).collect()
 }
 
+/// A warning if a cron schedule runs in another time zone than `session_zone`, in winter or in summer.
+pub fn other_zone(schedule: &Schedule, session_zone: &str) -> Option<String> {
+    let (own, now_us) = (zone_of(schedule), i64::try_from(schedule.cursor_ms).ok()?.checked_mul(1_000)?);
+    let half_year_us = i64::try_from(182 * DAY_S).ok()? * SECOND_US;
+    let offsets =
+        |name| [now_us, now_us + half_year_us].map(|local| zone::to_utc_seconds(local, zone::zone(name).ok()?));
+    (matches!(schedule.spec.timing, Timing::Cron(_)) && offsets(own) != offsets(session_zone)).then(|| {
+        format!(
+            "the cron expression is read in the time zone {own}, not in the session's, {session_zone}. To change that, run \
+             ALTER BACKUP SCHEDULE {} SET (\"{TIME_ZONE}\" = \"{session_zone}\")",
+            coffer_fe_sql::quote_identifier(&schedule.spec.name)
+        )
+    })
+}
+
 /// Whether `text` looks like a Quartz cron expression with a numeric weekday, which Quartz numbers differently.
 fn has_quartz_weekday(text: &str) -> bool {
     let weekdays = text.split_whitespace().next_back().unwrap_or_default();

@@ -8,10 +8,10 @@ pub(super) use explain::explain;
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::backup::accepted;
 use crate::exec::context::Context;
-use crate::exec::filter;
 use crate::exec::session::Session;
-use coffer_fe_backup::schedule::manage;
+use crate::exec::{filter, restore};
 use coffer_fe_backup::schedule::statement::create_text;
+use coffer_fe_backup::schedule::{manage, timing};
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::ScheduleChange;
 use coffer_fe_meta::error::{ErrorKind, Result};
@@ -19,15 +19,16 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::ScheduleStatement;
 
 /// Executes a schedule statement on the leader. The caller has checked the ADMIN privilege.
-pub async fn execute(context: &Context, _session: &Session, statement: ScheduleStatement) -> Result<Answer> {
+pub async fn execute(context: &Context, session: &Session, statement: ScheduleStatement) -> Result<Answer> {
     let backup = &context.backup();
     match statement {
-        ScheduleStatement::Create(statement) => match manage::create(backup, &statement).await.map(accepted) {
+        ScheduleStatement::Create(statement) => match manage::create(backup, &statement).await {
             Err(error) if statement.if_not_exists && error.kind() == ErrorKind::AlreadyExists => Ok(Answer::ok()),
-            result => result,
+            warnings => Ok(with_zone(context, session, &statement.name, warnings?)),
         },
         ScheduleStatement::Alter { name, timing, properties } => {
-            manage::alter(backup, &name, timing.as_ref(), &properties).await.map(accepted)
+            let warnings = manage::alter(backup, &name, timing.as_ref(), &properties).await?;
+            Ok(if timing.is_some() { with_zone(context, session, &name, warnings) } else { accepted(warnings) })
         }
         ScheduleStatement::Adopt { name, like } => {
             let mut set = RowSet::new(["Snapshot"]);
@@ -55,6 +56,12 @@ pub async fn execute(context: &Context, _session: &Session, statement: ScheduleS
             Ok(Answer::Rows(set))
         }
     }
+}
+
+/// Adds a warning if the schedule's cron expression is not read in the session's time zone.
+fn with_zone(context: &Context, session: &Session, name: &str, mut warnings: Vec<String>) -> Answer {
+    warnings.extend(context.meta.view(|state| timing::other_zone(state.find_schedule(name)?, restore::zone(session))));
+    accepted(warnings)
 }
 
 /// Warnings about what dropping the schedule leaves undone.

@@ -23,6 +23,7 @@ pub mod request;
 pub mod select;
 pub(crate) mod shortfall;
 pub mod sizes;
+pub(crate) mod until;
 pub mod warnings;
 
 pub use coffer_fe_sql::as_of;

@@ -2,7 +2,7 @@
 
 use super::point::{Found, Search};
 use super::properties::{self, Options};
-use super::{as_of, choose};
+use super::{choose, until};
 use crate::backup::submit::properties::lower_keys;
 use crate::context::Context;
 use crate::repository::flush::flush;
@@ -175,7 +175,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
     if !options.timestamp.is_empty() {
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
-    let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
+    let (until_ms, in_future) = until::read(statement.as_of.as_deref(), zone, is_exact)?;
     let (name, at_ms) = (statement.source.as_str(), until_ms.unwrap_or(u64::MAX));
     let asked = &flush(context, repository.id, Some(name)).await;
     let choose = |scope: Scope| {
@@ -215,7 +215,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         objects: &statement.objects,
         properties: &statement.properties,
         options,
-        warnings: found.warnings,
+        warnings: in_future.into_iter().chain(found.warnings).collect(),
         is_recovery: false,
     })
 }
