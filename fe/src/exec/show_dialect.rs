@@ -1,10 +1,11 @@
-//! Rearranges SHOW results for `show_dialect = "starrocks"`. Pure.
+//! Rearranges SHOW results for the session's `show_dialect`. Pure.
 //!
-//! StarRocks' columns come first, for tools that read by position. Coffer's other columns follow, for those that read by name.
+//! With `starrocks`, StarRocks' columns come first, for tools that read by position. Coffer's other columns follow, for those
+//! that read by name. With `doris_exact`, the columns that Coffer appends to Doris' are left out, for scripts that read the last.
 
 use super::answer::RowSet;
 use super::session::Session;
-use super::variables;
+use super::variables::{self, DORIS_EXACT};
 use coffer_fe_sql::ast::{BackupStatement, ClusterStatement, RepositoryStatement, RowFilter, Statement};
 use coffer_fe_sql::names::SHOW_DIALECT;
 use std::collections::BTreeSet;
@@ -18,15 +19,58 @@ const BACKENDS: &str = "BackendId IP HeartbeatPort BePort HttpPort BrpcPort Last
 const RESTORES: &str = "JobId Label Timestamp DbName State AllowLoad ReplicationNum RestoreObjs CreateTime MetaPreparedTime \
                         SnapshotFinishedTime DownloadFinishedTime FinishedTime UnfinishedTasks Progress TaskErrMsg Status Timeout";
 
-pub(crate) struct Layout {
-    leading_columns: &'static str,
-    /// StarRocks lists one job per database, so its tools read the first row.
-    last_job_only: bool,
+pub(crate) enum Layout {
+    /// The result ends with this column, which is Doris' last.
+    DorisExact(&'static str),
+    StarRocks(StarRocks),
 }
 
 impl Layout {
     /// `None` if the statement's result stays as it is.
     pub(crate) fn of(session: &Session, statement: &Statement) -> Option<Layout> {
+        match variables::value_of(session, SHOW_DIALECT)?.as_str() {
+            "starrocks" => StarRocks::of(statement).map(Layout::StarRocks),
+            DORIS_EXACT => last_in_doris(statement).map(Layout::DorisExact),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn apply(&self, mut set: RowSet) -> RowSet {
+        match self {
+            Layout::StarRocks(layout) => layout.apply(set),
+            Layout::DorisExact(last) => {
+                let width = set.columns.iter().position(|name| name == last).map_or(usize::MAX, |at| at + 1);
+                set.columns.truncate(width);
+                set.rows.iter_mut().for_each(|row| row.truncate(width));
+                set
+            }
+        }
+    }
+}
+
+fn last_in_doris(statement: &Statement) -> Option<&'static str> {
+    match statement {
+        Statement::Backup(BackupStatement::ShowBackup { .. } | BackupStatement::ShowRestore { .. }) => Some("Timeout"),
+        Statement::Backup(BackupStatement::ShowSnapshot { .. } | BackupStatement::FindSnapshots { .. }) => {
+            Some("Status")
+        }
+        Statement::Repository(RepositoryStatement::ShowRepositories)
+        | Statement::Cluster(ClusterStatement::ShowBrokers) => Some("ErrMsg"),
+        Statement::Cluster(ClusterStatement::ShowProc(path)) if path.trim().trim_matches('/') == "brokers" => {
+            Some("ErrMsg")
+        }
+        _ => None,
+    }
+}
+
+pub(crate) struct StarRocks {
+    leading_columns: &'static str,
+    /// StarRocks lists one job per database, so its tools read the first row.
+    last_job_only: bool,
+}
+
+impl StarRocks {
+    fn of(statement: &Statement) -> Option<StarRocks> {
         let (leading_columns, job_filter) = match statement {
             Statement::Repository(RepositoryStatement::ShowRepositories) => (REPOSITORIES, None),
             Statement::Cluster(ClusterStatement::ShowFrontends) => (FRONTENDS, None),
@@ -36,11 +80,10 @@ impl Layout {
             _ => return None,
         };
         let last_job_only = job_filter == Some(&RowFilter::default());
-        (variables::value_of(session, SHOW_DIALECT)? == "starrocks")
-            .then_some(Layout { leading_columns, last_job_only })
+        Some(StarRocks { leading_columns, last_job_only })
     }
 
-    pub(crate) fn apply(&self, set: RowSet) -> RowSet {
+    fn apply(&self, set: RowSet) -> RowSet {
         let leading = self.leading_columns.split_whitespace();
         let others = set.columns.iter().map(String::as_str).filter(|name| !leading.clone().any(|other| other == *name));
         let mut shown = RowSet::new(leading.clone().chain(others));

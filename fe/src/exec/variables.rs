@@ -30,6 +30,9 @@ pub const MYSQL_DEFINITIONS: &str = "show_create_table_as_mysql";
 /// forwarded to the leader.
 pub(crate) const CACHED_SNAPSHOTS: &str = "console_cached_snapshots";
 
+/// The `show_dialect` that leaves out Coffer's own columns.
+pub(super) const DORIS_EXACT: &str = "doris_exact";
+
 /// Name of the variable that holds the query timeout in seconds.
 pub const QUERY_TIMEOUT: &str = "query_timeout";
 /// Name of the variable that holds the query timeout in milliseconds.
@@ -138,7 +141,7 @@ const KNOWN: &[(&str, Kind, &str)] = &[
     ("session_track_system_variables", Text, ""),
     ("session_track_transaction_info", Text, "OFF"),
     (MYSQL_DEFINITIONS, Switch, "0"),
-    (SHOW_DIALECT, Choice(&["doris", "starrocks"]), "doris"),
+    (SHOW_DIALECT, Choice(&["doris", "starrocks", DORIS_EXACT]), "doris"),
     ("socket", Fixed, ""),
     ("sql_auto_is_null", Switch, "0"),
     ("sql_log_bin", Switch, "0"),
@@ -207,7 +210,14 @@ pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()
 pub(super) fn global_value(session: &Session, name: &str, value: &str) -> Result<String> {
     let mut scratch = Session::default();
     set_one(&mut scratch, name.to_owned(), &resolve(session, value))?;
-    Ok(value_of(&scratch, name).unwrap_or_default())
+    match value_of(&scratch, name).unwrap_or_default() {
+        value if name == SHOW_DIALECT && value == DORIS_EXACT => Err(Error::invalid(format!(
+            "Variable '{name}' can't be set to the value of '{value}' globally, because cofferctl and the console need all \
+             columns. Set it in the script's session"
+        ))
+        .numbered(number::BAD_VARIABLE_VALUE)),
+        value => Ok(value),
+    }
 }
 
 /// Makes the values of SET GLOBAL the session's defaults.

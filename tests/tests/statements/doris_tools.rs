@@ -47,6 +47,8 @@ async fn the_show_dialect_is_global_and_survives_failover() -> Outcome {
     assert_eq!(sql.error("SET @a = 1, GLOBAL show_dialect = 'starrocks'").await?.code, 1235);
     assert_eq!(sql.table("SHOW BACKENDS").await?[0][9], "true");
 
+    assert_eq!(sql.error("SET GLOBAL show_dialect = 'doris_exact'").await?.code, 1231);
+
     sql.run(set).await?;
     let backend = sql.query("SHOW BACKENDS").await?.remove(0);
     assert_eq!((backend.texts()[8], backend.get("IP")), ("true", backend.get("Host")));
