@@ -21,3 +21,28 @@ impl Schema {
         Ok(())
     }
 }
+
+impl ColumnType {
+    /// Whether every value of this type is also a value of `to`, with the same ordering.
+    pub fn widens_to(self, to: ColumnType) -> bool {
+        use ColumnType::{
+            BigInt, Binary, Char, Date, DateTime, Decimal, Double, Float, Int, LargeInt, SmallInt, String, TinyInt,
+            Varchar,
+        };
+        const WHOLE: [ColumnType; 5] = [TinyInt, SmallInt, Int, BigInt, LargeInt];
+        let whole = |kind| WHOLE.iter().position(|known| *known == kind);
+        let from = self;
+        match (from, to) {
+            (Float, Double) | (Char { .. } | Varchar { .. }, String) | (Date, DateTime { .. }) => true,
+            (Char { length: from } | Varchar { length: from }, Varchar { length: to }) => from <= to,
+            (Char { length: from }, Char { length: to }) | (Binary { length: from }, Binary { length: to }) => {
+                from <= to
+            }
+            (DateTime { scale: from }, DateTime { scale: to }) => from <= to,
+            (Decimal { precision, scale }, Decimal { precision: digits, scale: behind }) => {
+                scale <= behind && precision - scale <= digits - behind
+            }
+            _ => whole(from).zip(whole(to)).is_some_and(|(from, to)| from < to),
+        }
+    }
+}

@@ -330,3 +330,64 @@ async fn ambiguous_zones_and_quartz_weekdays_are_not_accepted_silently() -> Outc
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_partition_gets_the_later_changes_of_its_table_and_another_table_gets_statements() -> Outcome {
+    let (cluster, mut sql) = cluster(1).await?;
+    let create = |table: &str, more: &str| {
+        format!(
+            "CREATE TABLE {table} (k INT, n SMALLINT SUM, s VARCHAR(2) MAX, x INT MAX{more}) AGGREGATE KEY (k) PARTITION BY RANGE (k)
+             (PARTITION old VALUES LESS THAN ('10'), PARTITION new VALUES LESS THAN ('20')) DISTRIBUTED BY HASH (k) BUCKETS 2"
+        )
+    };
+    sql.run(&create("d.t", "")).await?;
+    for change in [
+        "INSERT INTO d.t VALUES (1, 1, 'a', 5), (2, 2, 'b', 5)",
+        "DELETE FROM d.t WHERE k = 2",
+        "INSERT INTO d.t VALUES (1, 2, 'c', 6)",
+    ] {
+        sql.run(change).await?;
+    }
+    let cold = backup(&mut sql, "cold", "ON (t PARTITION (old))").await?;
+    for change in [
+        "DROP PARTITION old FORCE",
+        "DROP COLUMN x",
+        "ADD COLUMN x INT MAX DEFAULT '7'",
+        "MODIFY COLUMN s VARCHAR(9) MAX",
+        "MODIFY COLUMN n BIGINT SUM",
+        "RENAME COLUMN s text",
+        "ADD INDEX by_k (k)",
+    ] {
+        sql.run(&format!("ALTER TABLE d.t {change}")).await?;
+    }
+    sql.run("INSERT INTO d.t VALUES (11, 100000, 'longer', 8)").await?;
+    let done = sql.query(&restore("d", "cold", "", &cold, ", 'wait' = 'true'")).await?;
+    assert!(done[0].get("Message").contains("values of the dropped x"), "{done:?}");
+    sql.run("INSERT INTO d.t VALUES (1, 100000, 'bb', 1)").await?;
+    assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY k").await?, "1,100003,c,7 11,100000,longer,8");
+    backup(&mut sql, "again", "").await?;
+    sql.query("VERIFY SNAPSHOT again ON r PROPERTIES ('mode' = 'restore', 'wait' = 'true')").await?;
+
+    // The numbers of columns are those of Doris.
+    let mut script = cluster.sql();
+    script.run("SET show_dialect = doris_exact").await?;
+    let details = format!("SNAPSHOT ON r WHERE SNAPSHOT = 'cold' AND TIMESTAMP = '{cold}'");
+    for (show, width) in [
+        ("BACKUP FROM d", 14),
+        ("RESTORE FROM d", 21),
+        ("BRIEF RESTORE FROM d", 18),
+        ("SNAPSHOT ON r", 3),
+        (&details, 5),
+        ("REPOSITORIES", 8),
+    ] {
+        assert_eq!(script.table(&format!("SHOW {show}")).await?[0].len(), width, "{show}");
+    }
+
+    sql.run(&create("e.t", ", y INT MAX DEFAULT '9'")).await?;
+    let refusal = sql.error(&restore("e", "cold", "ON (t PARTITION (old))", &cold, "")).await?.message;
+    for statement in refusal.split_once("then run: ").unwrap().1.split_inclusive(';') {
+        sql.query(statement).await?;
+    }
+    assert_eq!(line(&mut sql, "SELECT * FROM e.t").await?, "1,3,c,6,9");
+    Ok(())
+}

@@ -195,7 +195,7 @@ impl Altered<'_> {
             )));
         }
         if wanted.kind != before.kind {
-            if !widens(before.kind, wanted.kind) {
+            if !before.kind.widens_to(wanted.kind) {
                 return Err(Error::not_supported(format!(
                     "Can not change {} to {}: column '{name}' can only be widened",
                     before.kind, wanted.kind
@@ -245,25 +245,6 @@ impl Altered<'_> {
         let to = self.place(place, at).inspect_err(|_| self.schema.columns.insert(at, column.clone()))?;
         self.schema.columns.insert(to, column);
         Ok(())
-    }
-}
-
-/// Whether every value of `from` is also a value of `to`, with the same ordering.
-fn widens(from: ColumnType, to: ColumnType) -> bool {
-    use ColumnType::{
-        BigInt, Binary, Char, Date, DateTime, Decimal, Double, Float, Int, LargeInt, SmallInt, String, TinyInt, Varchar,
-    };
-    const WHOLE: [ColumnType; 5] = [TinyInt, SmallInt, Int, BigInt, LargeInt];
-    let whole = |kind| WHOLE.iter().position(|known| *known == kind);
-    match (from, to) {
-        (Float, Double) | (Char { .. } | Varchar { .. }, String) | (Date, DateTime { .. }) => true,
-        (Char { length: from } | Varchar { length: from }, Varchar { length: to }) => from <= to,
-        (Char { length: from }, Char { length: to }) | (Binary { length: from }, Binary { length: to }) => from <= to,
-        (DateTime { scale: from }, DateTime { scale: to }) => from <= to,
-        (Decimal { precision, scale }, Decimal { precision: digits, scale: behind }) => {
-            scale <= behind && precision - scale <= digits - behind
-        }
-        _ => whole(from).zip(whole(to)).is_some_and(|(from, to)| from < to),
     }
 }
 
@@ -423,7 +404,7 @@ mod tests {
             (decimal(9, 2), decimal(11, 4), true),
             (decimal(9, 2), decimal(10, 4), false),
         ] {
-            assert_eq!(widens(from, to), wide, "{from} {to}");
+            assert_eq!(from.widens_to(to), wide, "{from} {to}");
         }
     }
 

@@ -25,7 +25,7 @@ pub(crate) fn fits(existing: &Table, wanted: &TableMeta, alone: bool) -> Result<
     wanted.partitions.iter().try_for_each(|partition| partition_fits(existing, partition, alone))
 }
 
-fn first_difference(existing: &Table, wanted: &TableMeta) -> Option<String> {
+pub(super) fn first_difference(existing: &Table, wanted: &TableMeta) -> Option<String> {
     let (here, there) = (&existing.schema.columns, &wanted.schema.columns);
     let (model, other) = (existing.schema.model, wanted.schema.model);
     if model != other {

@@ -1,5 +1,6 @@
 //! Reads what the plan of a restore needs from the repository, and records damage that it finds.
 
+use super::later_changes::Extent;
 use super::mirror::Contents;
 use super::request::{Archived, RestoreRequest, no_info, unreadable};
 use super::select::{Selected, SelectedView};
@@ -35,6 +36,7 @@ pub(crate) struct Loaded<'a> {
     pub(super) contents: Option<Contents>,
     /// All definitions, if the statement asks for the whole database at a time.
     pub(super) past: Option<SnapshotMeta>,
+    pub(super) extent: Extent,
     pub(super) selected: Vec<Selected>,
     pub(super) selected_views: Vec<SelectedView>,
     pub(super) listing: Option<sizes::Listing>,
@@ -74,6 +76,10 @@ pub(crate) async fn load_from<'a>(
     let SnapshotMetadata { info, meta, listed } = read(&open, snapshot, listed, findings).await?.advanced(located);
     check_source(&info, label, source)?;
     select::check_whole(&lost_partitions(listed.as_ref()), objects, label)?;
+    let extent = Extent {
+        is_partial: listed.iter().flat_map(|listed| &listed.summary).any(|summary| summary.partial),
+        is_archived: archive.is_some(),
+    };
     let role = stored_properties(listed, warnings);
     context.meta.view(|state| wrong_rows::warn_if_known(state, &info, warnings));
     warnings.extend(select::nothing_excluded(&meta, objects, label));
@@ -108,7 +114,19 @@ pub(crate) async fn load_from<'a>(
         }
     }
     let listing = listing.map_err(numbered)?;
-    Ok(Loaded { request, open, info, saved: portable(&role), role, contents, past, selected, selected_views, listing })
+    Ok(Loaded {
+        request,
+        open,
+        info,
+        saved: portable(&role),
+        role,
+        contents,
+        past,
+        extent,
+        selected,
+        selected_views,
+        listing,
+    })
 }
 
 fn lost_partitions(listed: Option<&Listed>) -> LostPartitions {

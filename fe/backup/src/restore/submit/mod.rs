@@ -8,6 +8,7 @@ pub mod donors;
 mod fit;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod later_changes;
 mod later_commits;
 mod leftovers;
 pub(crate) mod load;

@@ -7,7 +7,7 @@ use super::mirror::Difference;
 use super::properties::Options;
 use super::request::{RestoreRequest, Target};
 use super::select::{Selected, SelectedView};
-use super::{fit, leftovers, plan, readers, sizes, warnings};
+use super::{fit, later_changes, leftovers, plan, readers, sizes, warnings};
 use crate::context::Context;
 use crate::repository::details;
 use crate::submit::simulate;
@@ -80,8 +80,7 @@ pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<P
 impl Loaded<'_> {
     /// Plans against the current catalog and backends. Makes no request.
     pub(crate) fn plan(self, context: &Context) -> Result<Prepared> {
-        let Loaded { request, open, info, saved, role, contents, past, mut selected, selected_views, mut listing } =
-            self;
+        let Loaded { request, info, saved, role, contents, past, mut selected, selected_views, mut listing, .. } = self;
         let RestoreRequest { repository, snapshot, target, objects, options, mut warnings, is_recovery, .. } = request;
         let (label, is_migration) = (snapshot.label(), role.contains_key(migration::FOR_MIGRATION));
         let mut catalog = context.meta.view(State::clone);
@@ -89,6 +88,10 @@ impl Loaded<'_> {
         let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
         let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
         warnings.extend(yielding_backup(&catalog, db, label)?);
+        let (is_own, extent) = (info.cluster_id == catalog.cluster_id, self.extent);
+        let source =
+            later_changes::Source { objects, repository: &repository.name, snapshot: &snapshot, is_own, extent };
+        warnings.extend(later_changes::apply(&mut selected, database, &source, &options)?);
         warnings.extend(past.iter().flat_map(|past| leftovers::warnings(past, objects, &selected, database, &options)));
         if !is_recovery && contents.is_none() {
             warnings.extend(cutover_warning(&role, &info.database));
@@ -107,11 +110,7 @@ impl Loaded<'_> {
             difference.as_ref().map_or((database, BTreeMap::new()), |found| (&found.replaced, found.groups.clone()));
         let sizes = listing.as_ref().map(sizes::by_tablet);
         let reported = |tablet, backend| context.backends.tablet_stat(tablet, backend);
-        let transfer = (catalog.rules >= feature_version::STANDBY).then(|| TransferPlan {
-            pack_prefix: info.pack_prefix.clone(),
-            source_cluster: cluster_hash(&info.cluster_id),
-            ..TransferPlan::default()
-        });
+        let transfer = (catalog.rules >= feature_version::STANDBY).then(|| empty_transfer(&info));
         let reusing = transfer.as_ref().filter(|_| !options.force_download);
         let donors =
             reusing.map(|plan| Donors::find(&catalog, database, &selected, plan, &reported)).unwrap_or_default();
@@ -157,7 +156,15 @@ impl Loaded<'_> {
             options: after,
             warnings,
         };
-        Ok(Prepared { new, open, new_database, catalog, sizes, reusable, pass })
+        Ok(Prepared { new, open: self.open, new_database, catalog, sizes, reusable, pass })
+    }
+}
+
+fn empty_transfer(info: &SnapshotInfo) -> TransferPlan {
+    TransferPlan {
+        pack_prefix: info.pack_prefix.clone(),
+        source_cluster: cluster_hash(&info.cluster_id),
+        ..TransferPlan::default()
     }
 }
 

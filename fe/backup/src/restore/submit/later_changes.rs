@@ -1,0 +1,232 @@
+//! Lets old partitions go into a table whose columns or indexes have changed since their backup. Pure.
+//!
+//! ALTER TABLE rewrites no file, so a table can read all files that it has ever had. The partitions therefore only get
+//! today's definition, like those that RECOVER PARTITION brings back. That needs proof that today's definition descends from
+//! the snapshot's: the same table of the same cluster, and a column history that continues the snapshot's. A metadata
+//! recovery can break the second, by taking the table back to before an ALTER that the snapshot has.
+//!
+//! A restore of a whole table is left alone, because its user may want a dropped column back.
+
+use super::compare::first_difference;
+use super::properties::{Options, Overwrite};
+use super::select::Selected;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_schema::indexes;
+use coffer_fe_sql::ast::Objects;
+use coffer_fe_sql::quote_identifier as name;
+use coffer_repo::{SnapshotId, TableMeta};
+use coffer_table::{Aggregate, Column, ColumnType, Schema};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    /// Whether the BACKUP left part of the database out.
+    pub(super) is_partial: bool,
+    /// Whether archived changes are restored with the snapshot.
+    pub(super) is_archived: bool,
+}
+
+/// What the statement restores from.
+pub(super) struct Source<'a> {
+    pub(super) objects: &'a Objects,
+    pub(super) repository: &'a str,
+    pub(super) snapshot: &'a SnapshotId,
+    /// Whether this cluster took the snapshot.
+    pub(super) is_own: bool,
+    pub(super) extent: Extent,
+}
+
+/// Gives today's definition to those of the `selected` tables of which only partitions are restored. Returns the warnings.
+pub(super) fn apply(
+    selected: &mut [Selected],
+    database: &Database,
+    source: &Source<'_>,
+    options: &Options,
+) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    if options.overwrite != Overwrite::Partitions || options.clean_partitions || options.mirror {
+        return Ok(warnings);
+    }
+    for one in selected {
+        let Some(existing) = database.table(&one.name).filter(|table| is_by_partition(table, &one.table, source))
+        else {
+            continue;
+        };
+        let Some(difference) = first_difference(existing, &one.table) else { continue };
+        let is_same_table = source.is_own && one.table.id == existing.id.0;
+        let Some(today) =
+            as_today(&one.table, existing).filter(|today| is_same_table && first_difference(existing, today).is_none())
+        else {
+            return Err(refusal(&database.name, existing, &one.table, &difference, source));
+        };
+        warnings.push(warning(existing, &one.table.schema));
+        one.table = today;
+    }
+    Ok(warnings)
+}
+
+/// Whether the statement names the partitions, or the snapshot has only some of the table's.
+fn is_by_partition(existing: &Table, saved: &TableMeta, source: &Source<'_>) -> bool {
+    let is_named = match source.objects {
+        Objects::On(named) | Objects::OnKinds { named, .. } => {
+            named.iter().any(|one| one.table == saved.name && !one.partitions.is_empty())
+        }
+        Objects::All | Objects::Exclude(_) => false,
+    };
+    let is_restored = |name: &str| saved.partitions.iter().any(|one| one.name.eq_ignore_ascii_case(name));
+    let some_stay = existing.partitions.values().any(|partition| !is_restored(&partition.name));
+    !existing.partition_columns.is_empty()
+        && !saved.partition_columns.is_empty()
+        && (is_named || source.extent.is_partial && some_stay)
+}
+
+/// The column of `to` that has the data of the column `name` of `from`.
+fn counterpart<'a>(from: &Schema, name: &str, to: &'a Schema) -> Option<&'a Column> {
+    to.columns.iter().find(|column| to.stored_name(&column.name).eq_ignore_ascii_case(from.stored_name(name)))
+}
+
+/// The snapshot's table with the columns and indexes of `existing`. `None` unless ALTER TABLE can have led there.
+fn as_today(saved: &TableMeta, existing: &Table) -> Option<TableMeta> {
+    let (old, new) = (&saved.schema, &existing.schema);
+    let is_placing = |column: &Column| {
+        saved.partition_columns.iter().chain(&saved.bucket_columns).any(|name| name.eq_ignore_ascii_case(&column.name))
+    };
+    let survives = |before: &Column| match counterpart(old, &before.name, new) {
+        None => !before.key && new.past.retired.contains(&old.stored_name(&before.name).to_ascii_lowercase()),
+        // Stored DELETEs name key columns, and another type may put a row into another bucket.
+        Some(after) => {
+            let is_text = |kind| matches!(kind, ColumnType::Varchar { .. });
+            continues(old, before, new, after)
+                && !(saved.had_deletes && before.key && !before.name.eq_ignore_ascii_case(&after.name))
+                && (!is_placing(before) || before.kind == after.kind || is_text(before.kind) && is_text(after.kind))
+        }
+    };
+    let is_explained = |after: &Column| {
+        let is_new = !old.past.retired.contains(&new.stored_name(&after.name).to_ascii_lowercase());
+        counterpart(new, &after.name, old).is_some() || is_new && !after.key && new.added(&after.name).is_some()
+    };
+    if old.model != new.model
+        || old.past.changes > new.past.changes
+        || !old.columns.iter().all(survives)
+        || !new.columns.iter().all(is_explained)
+    {
+        return None;
+    }
+    let renamed = |names: &[String]| -> Option<Vec<String>> {
+        names.iter().map(|name| Some(counterpart(old, name, new)?.name.clone())).collect()
+    };
+    let mut properties = saved.properties.clone();
+    for (key, _) in indexes::read(&saved.properties) {
+        properties.remove(&key);
+    }
+    properties.extend(
+        indexes::read(&existing.properties)
+            .into_iter()
+            .filter_map(|(key, _)| Some((key.clone(), existing.properties.get(&key)?.clone()))),
+    );
+    Some(TableMeta {
+        schema: new.clone(),
+        partition_columns: renamed(&saved.partition_columns)?,
+        bucket_columns: renamed(&saved.bucket_columns)?,
+        properties,
+        ..saved.clone()
+    })
+}
+
+/// Whether the column `after` reads the files of `before` with the values that they had.
+fn continues(old: &Schema, before: &Column, new: &Schema, after: &Column) -> bool {
+    let widened = (before.kind != after.kind && before.aggregate == Some(Aggregate::Sum)).then_some(before.kind);
+    let sums = Vec::from_iter(old.summed_as(&before.name).iter().copied().chain(widened));
+    (before.kind == after.kind || before.kind.widens_to(after.kind))
+        && (before.key, before.aggregate) == (after.key, after.aggregate)
+        && (after.nullable || !before.nullable)
+        && old.added(&before.name).is_none_or(|value| new.added(&after.name) == Some(value))
+        && new.summed_as(&after.name).starts_with(&sums)
+}
+
+fn warning(existing: &Table, old: &Schema) -> String {
+    let without = |from: &Schema, to: &Schema| {
+        let lacking = from.columns.iter().filter(|column| counterpart(from, &column.name, to).is_none());
+        Some(super::warnings::listed(&Vec::from_iter(lacking.map(|column| column.name.clone()))))
+            .filter(|names| !names.is_empty())
+    };
+    let added = without(&existing.schema, old)
+        .map(|names| format!("; their rows have the default that was given when {names} was added"));
+    let dropped = without(old, &existing.schema)
+        .map(|names| format!("; to get their values of the dropped {names}, restore them under another name"));
+    format!(
+        "table '{}' has changed since the backup, and the restored partitions get today's definition{}{}",
+        existing.name,
+        added.unwrap_or_default(),
+        dropped.unwrap_or_default()
+    )
+}
+
+fn refusal(database: &str, existing: &Table, saved: &TableMeta, difference: &str, source: &Source<'_>) -> Error {
+    let list = |names: &mut dyn Iterator<Item = &String>| Vec::from_iter(names.map(|one| name(one))).join(", ");
+    let is_shared = |column: &&String| existing.schema.index_of(column).is_some() && !column.starts_with("__");
+    let columns = list(&mut saved.schema.columns.iter().map(|column| &column.name).filter(is_shared));
+    let (database, table, other) = (name(database), name(&existing.name), name(&format!("{}_restored", existing.name)));
+    let partitions = list(&mut saved.partitions.iter().map(|partition| &partition.name));
+    let on = format!("ON ({} PARTITION ({partitions}) AS {other})", name(&saved.name));
+    let (label, repository, timestamp) =
+        (name(source.snapshot.label()), name(source.repository), source.snapshot.timestamp());
+    let restore = match source.extent.is_archived {
+        true => format!("the same RESTORE with {on};"),
+        false => format!(
+            "RESTORE SNAPSHOT {database}.{label} FROM {repository} {on} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"wait\" = \"true\");"
+        ),
+    };
+    Error::conflict(format!(
+        "Table {} already exist but with different schema: {difference}. Nothing proves that it is the backed-up table after \
+         ALTER TABLE. Give it empty partitions for these rows, then run: {restore} INSERT INTO {database}.{table} ({columns}) \
+         SELECT {columns} FROM {database}.{other};",
+        existing.name
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restore::submit::fixtures::table_meta;
+    use coffer_fe_meta::fixtures::table;
+
+    fn add(schema: &mut Schema, value: &str) {
+        schema.add_column(Column::new("tax", ColumnType::Int), 2, Some(value.to_owned()));
+    }
+
+    /// Whether a table after `later` takes the partitions of its twin after `before`.
+    fn takes(before: fn(&mut Schema), later: fn(&mut Schema), had_deletes: bool) -> bool {
+        let [mut old, mut new] = [(); 2].map(|()| Table { had_deletes, ..table("b", &["p1"]) });
+        before(&mut old.schema);
+        later(&mut new.schema);
+        as_today(&table_meta(&old), &new).is_some()
+    }
+
+    #[test]
+    fn a_definition_that_alter_table_can_have_made_takes_old_partitions() {
+        let changes: [fn(&mut Schema); 5] = [
+            |schema| add(schema, "7"),
+            |schema| schema.drop_column(1),
+            |schema| schema.rename_column(1, "w"),
+            |schema| schema.rename_column(0, "id"),
+            |schema| schema.widen_column(1, ColumnType::BigInt).unwrap(),
+        ];
+        assert_eq!(changes.map(|later| takes(|_| (), later, false)), [true; 5]);
+        assert_eq!(changes.map(|later| takes(|_| (), later, true)), [true, true, true, false, true]);
+    }
+
+    #[test]
+    fn a_history_that_has_gone_another_way_takes_none() {
+        assert!(!takes(|schema| add(schema, "7"), |_| (), false), "the column was never dropped here");
+        assert!(!takes(|schema| add(schema, "7"), |schema| add(schema, "8"), false));
+        assert!(!takes(|schema| schema.drop_column(1), |_| (), false), "the files may lack the column");
+        assert!(!takes(|schema| schema.widen_column(1, ColumnType::BigInt).unwrap(), |_| (), false));
+        assert!(
+            !takes(|_| (), |schema| schema.widen_column(0, ColumnType::BigInt).unwrap(), false),
+            "it places the rows"
+        );
+        assert!(!takes(|_| (), |schema| schema.columns.push(Column::new("tax", ColumnType::Int)), false));
+    }
+}
