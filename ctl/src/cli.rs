@@ -24,7 +24,8 @@ pub(crate) use native::{
 pub(crate) use operate::{CompletionArgs, DoctorArgs};
 pub(crate) use report::ReportArgs;
 pub(crate) use repository::{
-    CopyArgs, ExportArgs, HoldArgs, LocationArgs, PruneArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode,
+    CopyArgs, DropArgs, ExportArgs, HoldArgs, LocationArgs, PruneArgs, RepositoryCommand, ShowArgs, VerifyArgs,
+    VerifyMode,
 };
 pub(crate) use status::OverviewArgs;
 use std::ffi::OsString;

@@ -52,8 +52,11 @@ pub(crate) async fn restore(args: &RestoreJobArgs) -> Result<ExitCode> {
         });
         return Ok(ExitCode::SUCCESS);
     }
+    let target = args.into.as_ref().unwrap_or(&args.database);
+    let what = format!("replace the tables of database {target} that the backup has, with all their later changes");
+    args.job.cluster.profile.load()?.confirm(&what, args.yes)?;
     submit(&mut session, &statement).await?;
-    let show = format!("SHOW RESTORE FROM {}", name(args.into.as_ref().unwrap_or(&args.database)));
+    let show = format!("SHOW RESTORE FROM {}", name(target));
     let row = job::follow_with_progress(&mut session, &show, "restore").await?.row;
     let columns = ["Label", "Timestamp", "State", "DownloadedBytes", "PeerCopiedBytes", "ReusedBytes", "Warnings"];
     print(&args.job, &row, &columns);
@@ -116,7 +119,7 @@ fn damage_lines(cell: &str) -> Vec<String> {
 }
 
 fn connect(args: &JobArgs) -> Result<Session> {
-    args.login.at(&args.mysql).map(Session::new)
+    args.cluster.login().map(Session::new)
 }
 
 /// Runs the statement and prints its warnings. Returns the text of its reply.

@@ -20,6 +20,7 @@ mod jobs;
 mod metadata;
 mod migrate;
 mod native;
+mod profile;
 mod report;
 mod repository;
 pub mod screen;

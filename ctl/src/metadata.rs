@@ -23,7 +23,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 const NAME_END: &str = "%Y%m%dT%H%M%S%.3fZ.image";
 
 pub(crate) async fn export(args: &MetadataExportArgs) -> Result<()> {
-    let login = args.login.at(&args.mysql)?;
+    let login = args.cluster.login()?;
     let mut session = Session::new(login.clone());
     let series = in_time(series(&mut session)).await?;
     let name = format!("{series}{}", jiff::Timestamp::now().strftime(NAME_END));

@@ -190,7 +190,7 @@ pub(crate) async fn run(args: &ReportArgs) -> Result<ExitCode> {
     let end = args.to.checked_add(Span::new().days(1)).ok().filter(|_| args.from <= args.to);
     let end =
         end.ok_or_else(|| Error::invalid("--to is before --from, or too late; give two dates such as 2026-04-01"))?;
-    let mut session = Session::new(args.login.at(&args.mysql)?);
+    let mut session = Session::new(args.cluster.login()?);
     let mut report = Report { from: args.from.to_string(), to: args.to.to_string(), ..Report::default() };
     report.repositories.clone_from(&args.repositories);
     if args.repositories.is_empty() {

@@ -32,7 +32,7 @@ pub(crate) enum Verify {
 
 #[derive(Debug, Clone)]
 pub struct Login {
-    /// `host:port` of the MySQL protocol.
+    /// `host:port` of the MySQL protocol. Of several, separated by commas, a session takes the first that answers.
     pub address: String,
     pub user: String,
     pub password: String,
@@ -46,12 +46,11 @@ impl Login {
         Login { address: address.to_owned(), user: "root".to_owned(), password: String::new(), ca: None }
     }
 
-    fn opts(&self, setup: &[String], verify: Verify) -> Result<Opts> {
-        let (host, port) = self
-            .address
+    fn opts(&self, address: &str, setup: &[String], verify: Verify) -> Result<Opts> {
+        let (host, port) = address
             .rsplit_once(':')
             .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)))
-            .ok_or_else(|| Error::invalid(format!("address {:?} is not host:port", self.address)))?;
+            .ok_or_else(|| Error::invalid(format!("address {address:?} is not host:port")))?;
         let only = |ca: &PathBuf| {
             SslOpts::default()
                 .with_root_certs(vec![ca.clone().into()])
@@ -235,9 +234,21 @@ impl Session {
     }
 
     async fn connect(&self) -> Result<Conn> {
-        let address = &self.login.address;
+        let mut failures = Vec::new();
+        for address in self.login.address.split(',') {
+            match self.connect_to(address).await {
+                Err(error) if error.kind().is_transient() => failures.push(error),
+                outcome => return outcome,
+            }
+        }
+        let all = failures.into_iter().reduce(|before, last| Error::new(last.kind(), format!("{before}; {last}")));
+        Err(all.unwrap_or_else(|| Error::bug("no address")))
+    }
+
+    async fn connect_to(&self, address: &str) -> Result<Conn> {
         let peer = self.peer;
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.login.opts(&self.setup, self.verify)?));
+        let connecting =
+            tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.login.opts(address, &self.setup, self.verify)?));
         match connecting.await {
             Ok(Ok(conn)) => Ok(conn),
             Ok(Err(error)) => Err(classify(&error, format!("connect to the {peer} at {address}: {}", cause(&error)))),
@@ -334,7 +345,10 @@ mod tests {
 
     #[test]
     fn an_address_without_a_port_is_refused() {
-        assert_eq!(Login::root("localhost").opts(&[], Verify::Identity).unwrap_err().kind(), ErrorKind::Invalid);
+        assert_eq!(
+            Login::root("localhost").opts("localhost", &[], Verify::Identity).unwrap_err().kind(),
+            ErrorKind::Invalid
+        );
     }
 
     #[test]

@@ -39,6 +39,17 @@ pub(crate) fn parse(text: &str, user: &str, password: &str) -> Result<Login> {
     Ok(Login { address, user: decode(user)?, password, ca: None })
 }
 
+/// Like [`parse`], where more hosts may follow the first after commas. The login's address then lists them all.
+pub(crate) fn parse_list(text: &str, user: &str, password: &str) -> Result<Login> {
+    let hosts_at = text.rfind('@').unwrap_or(0);
+    let Some(comma) = text[hosts_at..].find(',').map(|at| hosts_at + at) else { return parse(text, user, password) };
+    let mut login = parse(&text[..comma], user, password)?;
+    for host in text[comma + 1..].split(',') {
+        login.address = format!("{},{}", login.address, parse(host.trim(), user, password)?.address);
+    }
+    Ok(login)
+}
+
 fn decoded(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -58,6 +69,13 @@ fn decoded(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_hosts_are_separated_by_commas() {
+        let login = parse_list("mysql://u:a,b@h,[::1]:9, i", "", "").unwrap();
+        assert_eq!((login.address.as_str(), login.password.as_str()), ("h:9030,[::1]:9,i:9030", "a,b"));
+        assert!(parse_list("h,", "", "").is_err());
+    }
 
     #[test]
     fn urls_are_parsed() {

@@ -81,7 +81,7 @@ pub(crate) struct TransferArgs {
     #[arg(long)]
     pub(crate) database: String,
     /// The database at the target, which is created if needed. Default: the same as --database.
-    #[arg(long)]
+    #[arg(long, visible_alias = "into")]
     pub(crate) to_database: Option<String>,
     /// Only these tables, separated by commas. Default: the whole database.
     #[arg(long, value_delimiter = ',')]

@@ -1,6 +1,6 @@
 //! The options of `backup`, `restore` and `verify`.
 
-use super::login::LoginArgs;
+use super::login::ClusterArgs;
 use super::{Output, VerifyMode, key_value};
 use clap::Args;
 
@@ -23,11 +23,8 @@ fn table(text: &str) -> Result<String, &'static str> {
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct JobArgs {
-    /// A frontend: host[:port] or mysql://user[:password]@host[:port].
-    #[arg(long, default_value = "127.0.0.1:9030")]
-    pub(crate) mysql: String,
     #[command(flatten)]
-    pub(crate) login: LoginArgs,
+    pub(crate) cluster: ClusterArgs,
     /// The repository's name in the cluster.
     #[arg(long)]
     pub(crate) repository: String,
@@ -47,7 +44,7 @@ pub(crate) struct BackupJobArgs {
     #[arg(long)]
     pub(crate) database: String,
     /// The snapshot's label. Default: the database's name and the time in UTC.
-    #[arg(long)]
+    #[arg(long, visible_alias = "snapshot")]
     pub(crate) label: Option<String>,
     /// Only these tables and views, separated by commas.
     #[arg(long, value_delimiter = ',', value_parser = table)]
@@ -65,12 +62,12 @@ pub(crate) struct RestoreJobArgs {
     #[arg(long)]
     pub(crate) database: String,
     /// Restore into this database, which is created if it is missing.
-    #[arg(long)]
+    #[arg(long, visible_alias = "to-database")]
     pub(crate) into: Option<String>,
     /// The label of a snapshot of --database. Default: the database's newest snapshot.
-    #[arg(long)]
+    #[arg(long, visible_alias = "snapshot")]
     pub(crate) label: Option<String>,
-    /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z" or "-10 MINUTE".
+    /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z" or "-10 MINUTE". A time without a zone is UTC.
     #[arg(long, allow_hyphen_values = true, conflicts_with = "label")]
     pub(crate) as_of: Option<String>,
     /// Only these tables and views, separated by commas. NAME=OTHER restores one under another name.
@@ -79,6 +76,9 @@ pub(crate) struct RestoreJobArgs {
     /// Print what would be created, replaced and dropped, and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Do not ask, even if the profile has confirm = true.
+    #[arg(long)]
+    pub(crate) yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -86,7 +86,7 @@ pub(crate) struct VerifyJobArgs {
     #[command(flatten)]
     pub(crate) job: JobArgs,
     /// Only this snapshot. Default: the whole repository.
-    #[arg(long)]
+    #[arg(long, visible_alias = "snapshot")]
     pub(crate) label: Option<String>,
     /// Whether to check only metadata and pack sizes, or every byte.
     #[arg(long, value_enum, default_value_t = VerifyMode::Full)]

@@ -1,6 +1,6 @@
 //! The options of `metadata`.
 
-use super::login::LoginArgs;
+use super::login::ClusterArgs;
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
 
@@ -21,11 +21,8 @@ pub(crate) enum MetadataCommand {
 #[derive(Debug, Args)]
 #[command(after_help = HELP, group(ArgGroup::new("place").required(true)))]
 pub(crate) struct MetadataExportArgs {
-    /// A frontend: host[:port] or mysql://user[:password]@host[:port].
-    #[arg(long, default_value = "127.0.0.1:9030")]
-    pub(crate) mysql: String,
     #[command(flatten)]
-    pub(crate) login: LoginArgs,
+    pub(crate) cluster: ClusterArgs,
     /// The file to write; it must not exist.
     #[arg(long, value_name = "FILE", group = "place")]
     pub(crate) to: Option<PathBuf>,

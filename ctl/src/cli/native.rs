@@ -48,7 +48,7 @@ pub(crate) struct NativeArgs {
     #[command(flatten)]
     pub(crate) at: LocationArgs,
     /// Only the snapshot with this label. May be repeated; without it, all snapshots.
-    #[arg(long = "snapshot", value_name = "LABEL")]
+    #[arg(long = "snapshot", value_name = "LABEL", visible_alias = "label")]
     pub(crate) snapshots: Vec<String>,
 }
 
@@ -187,7 +187,7 @@ pub(crate) struct WriteBackArgs {
     #[arg(long, value_name = "TIME", value_parser = time_ms, conflicts_with = "snapshot")]
     pub(crate) as_of: Option<u64>,
     /// Restore the snapshot with this label instead.
-    #[arg(long, value_name = "LABEL")]
+    #[arg(long, value_name = "LABEL", visible_alias = "label")]
     pub(crate) snapshot: Option<String>,
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long, conflicts_with = "database")]
@@ -215,7 +215,7 @@ pub(crate) struct NativeDropArgs {
     #[command(flatten)]
     pub(crate) at: LocationArgs,
     /// The snapshot's label.
-    #[arg(long, value_name = "LABEL")]
+    #[arg(long, value_name = "LABEL", visible_alias = "label")]
     pub(crate) snapshot: String,
     /// Delete it only if it has this timestamp.
     #[arg(long)]

@@ -1,7 +1,7 @@
 //! The options of `doctor` and `completion`, and the top-level examples.
 
 use super::Output;
-use super::login::LoginArgs;
+use super::login::ClusterArgs;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -29,6 +29,7 @@ full disks, certificates (with --ca), clock skew from this machine, repositories
 under-replicated tables, root or admin without a password where other machines can log in; and on this machine:
 configuration files, certificates, data directories, space, open files.
 With --ca, every port must present a certificate that this CA signed.
+If no option, profile or COFFER_MYSQL names a cluster, only this machine is checked.
 
 Exit codes: 0 no problem (there may be warnings), 1 a problem, 2 the request is wrong.
 
@@ -40,17 +41,14 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = DOCTOR)]
 pub(crate) struct DoctorArgs {
-    /// A frontend: host[:port] or mysql://user[:password]@host[:port]. Without it only this machine is checked.
-    #[arg(long)]
-    pub(crate) mysql: Option<String>,
     /// Directory of a local cluster, instead of --mysql.
     #[arg(long, conflicts_with = "mysql")]
     pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) login: LoginArgs,
+    pub(crate) cluster: ClusterArgs,
     /// A client certificate (PEM) for the gRPC ports. Default: the one in the [tls] section of
     /// this machine's configuration.
-    #[arg(long, requires_all = ["key", "ca"])]
+    #[arg(long, requires = "key")]
     pub(crate) cert: Option<PathBuf>,
     /// The key of --cert.
     #[arg(long, requires = "cert")]

@@ -1,7 +1,7 @@
 //! The options of `report`.
 
 use super::Output;
-use super::login::LoginArgs;
+use super::login::ClusterArgs;
 use clap::Args;
 use jiff::civil::Date;
 
@@ -17,11 +17,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct ReportArgs {
-    /// A frontend: host[:port] or mysql://user[:password]@host[:port].
-    #[arg(long, default_value = "127.0.0.1:9030")]
-    pub(crate) mysql: String,
     #[command(flatten)]
-    pub(crate) login: LoginArgs,
+    pub(crate) cluster: ClusterArgs,
     /// The first day, in UTC, such as 2026-04-01.
     #[arg(long, value_name = "DATE")]
     pub(crate) from: Date,

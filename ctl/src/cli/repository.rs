@@ -1,6 +1,7 @@
 //! The options of `repository`.
 
 use super::Output;
+use super::login::ProfileArgs;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
@@ -37,7 +38,7 @@ pub(crate) enum RepositoryCommand {
     /// Keep a snapshot from being dropped or expired, or release it.
     Hold(HoldArgs),
     /// Delete a snapshot, and the data that no other one needs.
-    Drop(ShowArgs),
+    Drop(DropArgs),
     /// Delete what no snapshot or running job needs.
     Prune(PruneArgs),
 }
@@ -74,7 +75,7 @@ pub(crate) struct ShowArgs {
     #[command(flatten)]
     pub(crate) at: LocationArgs,
     /// The snapshot's label.
-    #[arg(long, value_name = "LABEL")]
+    #[arg(long, value_name = "LABEL", visible_alias = "label")]
     pub(crate) snapshot: String,
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long)]
@@ -89,7 +90,7 @@ pub(crate) struct CopyArgs {
     #[command(flatten)]
     pub(crate) at: LocationArgs,
     /// Only the snapshot with this label. May be repeated; without it, all snapshots.
-    #[arg(long = "snapshot", value_name = "LABEL")]
+    #[arg(long = "snapshot", value_name = "LABEL", visible_alias = "label")]
     pub(crate) snapshots: Vec<String>,
     /// In a vault, the snapshot's timestamp; needed only if several backups have the label.
     #[arg(long, requires = "snapshots")]
@@ -151,6 +152,20 @@ pub(crate) struct HoldArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct DropArgs {
+    #[command(flatten)]
+    pub(crate) of: ShowArgs,
+    /// Only say which snapshots would be dropped.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) profile: ProfileArgs,
+    /// Do not ask, even if the profile has confirm = true.
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
     pub(crate) at: LocationArgs,
@@ -182,7 +197,7 @@ pub(crate) struct VerifyArgs {
     #[command(flatten)]
     pub(crate) at: LocationArgs,
     /// Only the snapshot with this label; without it the whole repository.
-    #[arg(long, value_name = "LABEL")]
+    #[arg(long, value_name = "LABEL", visible_alias = "label")]
     pub(crate) snapshot: Option<String>,
     /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long, requires = "snapshot")]

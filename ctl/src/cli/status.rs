@@ -1,7 +1,7 @@
 //! The options of `status`.
 
 use super::Output;
-use super::login::LoginArgs;
+use super::login::ClusterArgs;
 use clap::Args;
 
 const HELP: &str = "\
@@ -16,11 +16,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct OverviewArgs {
-    /// A frontend: host[:port] or mysql://user[:password]@host[:port].
-    #[arg(long, default_value = "127.0.0.1:9030")]
-    pub(crate) mysql: String,
     #[command(flatten)]
-    pub(crate) login: LoginArgs,
+    pub(crate) cluster: ClusterArgs,
     /// List every database, job and problem, instead of one screen.
     #[arg(long)]
     pub(crate) all: bool,

@@ -39,10 +39,13 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     let mut findings = local::check_machine(&args.config_dir);
     let mysql = match &args.dir {
         Some(dir) => Some(Home::new(dir)?.load()?.mysql()?.to_owned()),
-        None => args.mysql.clone(),
+        None => args.cluster.address()?,
     };
     if let Some(address) = mysql {
-        let login = args.login.at(&address)?;
+        let login = args.cluster.login_at(&address)?;
+        if args.cert.is_some() && login.ca.is_none() {
+            return Err(Error::invalid("--cert needs the cluster's CA certificate; pass it with --ca"));
+        }
         let own = args.cert.clone().zip(args.key.clone()).or_else(|| local::certificate(&args.config_dir));
         findings.extend(check_cluster(login, own, &args.config_dir).await?);
     } else {

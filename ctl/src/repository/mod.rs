@@ -31,7 +31,8 @@ use std::process::ExitCode;
 pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
     let at = match command {
         RepositoryCommand::List(at) | RepositoryCommand::Points(at) => at,
-        RepositoryCommand::Show(args) | RepositoryCommand::Drop(args) => &args.at,
+        RepositoryCommand::Show(args) => &args.at,
+        RepositoryCommand::Drop(args) => &args.of.at,
         RepositoryCommand::Hold(args) => &args.of.at,
         RepositoryCommand::Prune(args) => &args.at,
         RepositoryCommand::Verify(args) => &args.at,

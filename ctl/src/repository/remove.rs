@@ -3,7 +3,7 @@
 use super::backups::{self, Native};
 use super::outcome::{Outcome, Verdict, size};
 use super::{open, snapshot};
-use crate::cli::{HoldArgs, LocationArgs, PruneArgs, ShowArgs};
+use crate::cli::{DropArgs, HoldArgs, LocationArgs, PruneArgs, ShowArgs};
 use crate::client::progress;
 use coffer_repo::log::Note;
 use coffer_repo::{
@@ -110,7 +110,11 @@ pub(super) async fn hold(repository: &Repository, args: &HoldArgs) -> Result<Out
     Ok(outcome(done.join("\n"), json_of(&ids, "held", !args.release), &warnings))
 }
 
-pub(super) async fn drop(repository: &Repository, args: &ShowArgs) -> Result<Outcome> {
+pub(super) async fn drop(repository: &Repository, options: &DropArgs) -> Result<Outcome> {
+    let args = &options.of;
+    if !options.dry_run {
+        options.profile.load()?.confirm(&format!("delete snapshot {}", args.snapshot), options.yes)?;
+    }
     let copies = backups::copies(repository, snapshot::choice(args)).await?;
     let (ids, mut warnings) = match copies.is_empty() {
         true => {
@@ -123,8 +127,11 @@ pub(super) async fn drop(repository: &Repository, args: &ShowArgs) -> Result<Out
             });
             (vec![id], Vec::from_iter(warning))
         }
-        false => native_targets(repository, copies, &args.snapshot).await?,
+        false => native_targets(repository, copies, &args.snapshot, options.dry_run).await?,
     };
+    if options.dry_run {
+        return explain_drop(repository, &ids, &warnings).await;
+    }
     let _bar = progress::spinner("dropping").with_finish(ProgressFinish::AndClear);
     for id in &ids {
         let mut entries = repository.snapshots_of(id.label()).await?;
@@ -137,6 +144,20 @@ pub(super) async fn drop(repository: &Repository, args: &ShowArgs) -> Result<Out
     }
     let done = Vec::from_iter(ids.iter().map(|id| format!("dropped snapshot {id}"))).join("\n");
     Ok(outcome(done, json_of(&ids, "dropped", true), &warnings))
+}
+
+async fn explain_drop(repository: &Repository, ids: &[SnapshotId], warnings: &[String]) -> Result<Outcome> {
+    let listed = repository.summaries(ids.iter().map(|id| id.label().to_owned()).collect()).await?;
+    let is_held = |id: &&SnapshotId| {
+        listed.iter().any(|one| one.held && one.entry.label == id.label() && one.entry.timestamp == id.timestamp())
+    };
+    if let Some(id) = ids.iter().find(is_held) {
+        return Err(Error::conflict(format!(
+            "cannot drop snapshot {id}: it is on hold. Release it first with `cofferctl repository hold --release`"
+        )));
+    }
+    let text = Vec::from_iter(ids.iter().map(|id| format!("would drop snapshot {id}"))).join("\n");
+    Ok(outcome(text, json_of(ids, "dropped", false), warnings))
 }
 
 async fn plain_target(repository: &Repository, args: &ShowArgs) -> Result<SnapshotId> {
@@ -156,6 +177,7 @@ async fn native_targets(
     vault: &Repository,
     mut copies: Vec<Listed>,
     label: &str,
+    dry_run: bool,
 ) -> Result<(Vec<SnapshotId>, Vec<String>)> {
     let unreadable = backups::unreadable_copies(vault, &copies[0]).await?;
     if copies.iter().chain(&unreadable).any(|one| one.held) {
@@ -184,7 +206,7 @@ async fn native_targets(
     let mut warnings = Vec::new();
     for copy in &copies {
         let is_suffixed = Native::of(copy).is_some_and(|native| native.label == label);
-        let marked = if is_suffixed { vault.set_vault_marker(&spared(copy), true).await } else { Ok(()) };
+        let marked = if is_suffixed && !dry_run { vault.set_vault_marker(&spared(copy), true).await } else { Ok(()) };
         let caution = match marked {
             Err(error) if error.kind() == ErrorKind::NoSpace => "; repeating this command would drop it too",
             marked => marked.map(|()| "")?,

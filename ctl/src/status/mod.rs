@@ -21,7 +21,7 @@ const JOBS: &str =
 const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[2J";
 
 pub(crate) async fn run(args: &OverviewArgs) -> Result<ExitCode> {
-    let login = args.login.at(&args.mysql)?;
+    let login = args.cluster.login()?;
     let clear = if args.watch.is_some() && std::io::stdout().is_terminal() { CLEAR_SCREEN } else { "" };
     loop {
         let read = tokio::time::timeout(TIMEOUT, read(&login)).await;

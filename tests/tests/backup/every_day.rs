@@ -61,6 +61,29 @@ async fn a_statement_waits_through_a_failover_and_reports_what_went_wrong() -> O
     Ok(())
 }
 
+/// The cluster is healthy, and has the snapshot `one` in repository `e`.
+async fn profiles_and_dry_runs(cluster: &Cluster) -> Outcome {
+    let (file, mysql) = (cluster.dir().join("profiles.toml"), &cluster.frontend().mysql);
+    std::fs::write(&file, format!("[prod]\nmysql = '127.0.0.1:1,{mysql}'\nconfirm = true"))?;
+    let drop = format!("repository drop --location {} --label one", cluster.location("e"));
+    for (line, variable, code, said) in [
+        ("status", ("COFFER_MYSQL", mysql.as_str()), 0, "Yes."),
+        ("status --profile prod", ("COFFER_MYSQL", "127.0.0.1:1"), 0, "Yes."),
+        ("status --profile prod", ("COFFER_USER", "nobody"), 1, "nobody"),
+        ("restore --repository e --database e", ("COFFER_PROFILE", "prod"), 2, "--yes"),
+        (&drop, ("COFFER_PROFILE", "prod"), 2, "--yes"),
+        (&format!("{drop} --dry-run"), ("COFFER_PROFILE", "prod"), 0, "would drop snapshot"),
+    ] {
+        let mut command = tokio::process::Command::new(program("cofferctl")?);
+        command.args(line.split(' ')).env("COFFER_PROFILES", &file).envs([variable]).stdin(std::process::Stdio::null());
+        let output = command.output().await?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        assert!(output.status.code() == Some(code) && text.contains(said), "{line}: {text}");
+    }
+    assert_eq!(cluster.sql().query("SHOW SNAPSHOT ON e").await?[0].get("Status"), "OK");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tables_and_the_status_show_backups_and_never_hide_a_repository() -> Outcome {
     let site = Site::small().await?;
@@ -92,6 +115,7 @@ async fn the_tables_and_the_status_show_backups_and_never_hide_a_repository() ->
         1227
     );
 
+    profiles_and_dry_runs(&site.cluster).await?;
     std::fs::remove_dir_all(other.root())?;
     for table in ["snapshots", "recovery_points"] {
         let query = format!("SELECT DISTINCT db_name FROM information_schema.{table}");
