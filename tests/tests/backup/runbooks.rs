@@ -63,6 +63,7 @@ async fn after_the_loss_of_a_cluster_and_its_first_repository_there_are_two_copi
         sql.table("RESTORE ALL DATABASES FROM offsite PROPERTIES ('wait' = 'true')").await?.concat().join("\n");
     assert_eq!(contents(site.cluster.sql().in_database("shop")).await?, rows);
     assert!(advice.contains("CREATE NOTIFICATION") && advice.contains("1 database(s) restored"), "{advice}");
+    assert!(advice.contains("RESTORE\nDATABASE\nshop\nas of "), "{advice}");
     let alter = &advice[advice.find("ALTER BACKUP").context("no ALTER")?..];
     sql.run(alter.split_inclusive(')').next().unwrap()).await?;
     sql.run("RESUME BACKUP SCHEDULE hourly").await?;

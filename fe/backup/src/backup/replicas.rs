@@ -5,7 +5,7 @@ use crate::job::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
 use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_proto::ids::{BackendId, TabletId};
-use coffer_stdx::Error;
+use coffer_stdx::{Error, ErrorKind};
 use std::collections::BTreeMap;
 
 /// Failed snapshot tasks that a live backend is allowed before the job stops waiting for it as a second replica.
@@ -67,9 +67,13 @@ impl<'p> ReplicaSelector<'p> {
         });
         times.min().ok_or_else(|| {
             let cause = rotated_replicas(tablet).last().map(|backend| self.cause(tablet.id, backend));
+            let is_full = |backend| self.memory.bad.get(&(tablet.id, backend)).is_some_and(|error| error.kind() == ErrorKind::NoSpace);
+            let advice = match rotated_replicas(tablet).find(|backend| is_full(*backend)) {
+                Some(backend) => format!("The tablet is not lost; free a few megabytes on the disk of backend {backend}, and repeat the backup"),
+                None => "If it is lost, use RESTORE LOST TABLETS, or EXCLUDE its table".to_owned(),
+            };
             Error::unavailable(format!(
-                "failed to choose replica to make snapshot for tablet {}. visible version: {version}: {}. If it is lost, \
-                 use RESTORE LOST TABLETS, or EXCLUDE its table",
+                "failed to choose replica to make snapshot for tablet {}. visible version: {version}: {}. {advice}",
                 tablet.id,
                 cause.as_deref().unwrap_or("it has no replica")
             ))

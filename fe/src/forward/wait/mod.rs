@@ -85,8 +85,8 @@ impl Work {
     }
 }
 
-/// Waits for the restores that `plan` lists. The result omits the rows of those databases and the rows with an empty
-/// `Detail`, and ends with a row that says how many databases were restored.
+/// Waits for the restores that `plan` lists. Their rows stay, because they give the time from which loads must be replayed.
+/// The result omits the rows with an empty `Detail`, and ends with a row that says how many databases were restored.
 async fn recovery(
     meta: &Meta,
     earlier: &BTreeSet<JobId>,
@@ -104,7 +104,7 @@ async fn recovery(
                 None if action == "KEEP" => return true,
                 None => tally.fail(name, "it was dropped meanwhile"),
             }
-            return false;
+            return action == "RESTORE";
         }
         if !detail.is_empty() && warnings.len() < MAX_WARNINGS {
             warnings.push(format!("{action} {kind} {name}: {detail}"));

@@ -104,7 +104,10 @@ async fn pass(context: &Context, destination: Destination<'_>, report: &mut Repo
         .problems
         .first()
     {
-        Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
+        Some(problem) => Err(Error::corrupt(format!(
+            "{problem}. EXPLAIN PRUNE REPOSITORY {0} shows what is kept, and VERIFY REPOSITORY {0} finds missing or damaged objects",
+            record.name
+        ))),
         None => Ok(()),
     }
 }

@@ -168,7 +168,9 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
 fn window(visit: &Visit, points: &[Point<'_>], copied: &[Point<'_>], statements: &Table) -> Window {
     let dated = || points.iter().chain(copied).filter(|point| point.state() != "MISDATED");
     let statements = || statements.rows().filter_map(|row| format::parse_time_ms(row.get("Before")));
-    let last_ms = dated().map(|point| point.end_ms).chain(statements()).fold(format::now_ms(), i64::max);
+    // The axis of a cached listing ends when that was read, because the time since then would look like a gap in the archive.
+    let read_ms = format::now_ms() - visit.age().as_millis() as i64;
+    let last_ms = dated().map(|point| point.end_ms).chain(statements()).fold(read_ms, i64::max);
     let first_ms = match visit.fields.get("hours").parse::<u16>() {
         Ok(hours) => last_ms - i64::from(hours) * 3_600_000,
         Err(_) => dated().map(|point| point.start_ms).chain(statements()).fold(last_ms, i64::min),

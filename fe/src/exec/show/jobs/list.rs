@@ -123,7 +123,12 @@ impl<'a> Listed<'a> {
     fn of(state: &'a State, job: JobSummary<'a>) -> Option<Listed<'a>> {
         let database = match job.database {
             Some((id, _)) => Some(state.databases.get(&id).filter(|found| !found.is_hidden())?.name.as_str()),
-            None => None,
+            // A drill restores into a hidden database, and belongs to that of its snapshot.
+            None => state
+                .extensions()
+                .drills
+                .get(&job.id)
+                .and_then(|drill| Some(state.databases.get(&drill.db?)?.name.as_str())),
         };
         let kind = if job.kind == Kind::Drill { Kind::Verify } else { job.kind }.name().to_uppercase();
         let activity = if job.damaged_objects > 0 { "DAMAGED" } else { job.activity().name() };
@@ -158,7 +163,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, segments
     let mut set = RowSet::new(OWN_COLUMNS.into_iter().chain(COPIED_COLUMNS));
     let mut sources = HashMap::new();
     for listed in select(state, &Filter::parse(segments)?) {
-        let source: &RowSet = match sources.entry((listed.job.kind.family(), listed.database)) {
+        let source: &RowSet = match sources.entry((listed.job.kind.family(), listed.job.database.map(|(db, _)| db))) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(match source(context, session, &listed) {
                 // The database was dropped or renamed after `state` was read.
