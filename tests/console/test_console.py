@@ -448,7 +448,7 @@ class Console(unittest.TestCase):
         # The task errors disappear during each retry, so this needs a refresh between two retries.
         self.until(self.stays_unfolded, "unfolded text to survive a refresh")
         self.press("Overview")
-        self.see("No. At risk", "Stalled jobs: Back up ledger as slow")
+        self.see("No. At risk", "Back up ledger as slow", "Affected: ")
         self.look("stalled")
         self.open("/repository?name=safe")
         self.look("unreachable")
@@ -536,7 +536,7 @@ class Console(unittest.TestCase):
         self.until(lambda: self.text().count("DOWN") == 2, "the dead backend")
         self.look("dead-backend")
         self.press("Overview")
-        self.see("Standbys that are behind: copy", "2024-01-01 00:00:00", "Backends that are down", "tables that cannot be read")
+        self.see("standby of database copy", "2024-01-01 00:00:00", "cannot be read without it", "tables that cannot be read")
         self.look("standby")
         self.press("Restore lost tablets: shop")
         self.see("may return")

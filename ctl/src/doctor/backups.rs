@@ -1,7 +1,7 @@
-//! Reports the frontend's health model, from SHOW PROC "/protection" and SHOW BACKUP SCHEDULES, and notifications that
-//! do not arrive. No I/O.
+//! Derives findings from SHOW PROC "/protection", SHOW BACKUP SCHEDULES and SHOW NOTIFICATIONS. They are shown only if the
+//! leader has no list of [problems](super::problems), or if that is milder than they are. No I/O.
 
-use super::finding::{Finding, Level};
+use super::finding::{Finding, Level, Listed};
 use crate::sql::Row;
 
 const CHECK: &str = "backups";
@@ -22,7 +22,7 @@ pub(crate) fn judge(protection: &[Row], schedules: &[Row]) -> Vec<Finding> {
         findings.push(Finding::ok(CHECK, "databases", format!("{healthy} with a current backup")));
     }
     findings.extend(schedules.iter().filter_map(schedule));
-    findings
+    findings.into_iter().map(|finding| finding.listed(Listed::Yes)).collect()
 }
 
 /// One finding for a database and those of the `repeated` rows that have the same problems.
@@ -83,11 +83,17 @@ pub(crate) fn notification(row: &Row) -> Option<Finding> {
                 "0" => format!("the last test failed: {}", row.get("LastError")),
                 pending => format!("{pending} event(s) cannot be delivered: {}", row.get("LastError")),
             };
-            Some(Finding::problem(CHECK, &about, found, "check the receiver, then run TEST NOTIFICATION"))
+            Some(
+                Finding::problem(CHECK, &about, found, "check the receiver, then run TEST NOTIFICATION")
+                    .listed(Listed::Yes),
+            )
         }
         state => {
             let found = format!("{state}: {} event(s) were dropped", row.get("Dropped"));
-            Some(Finding::warning(CHECK, &about, found, "check the receiver, and see SHOW NOTIFICATIONS"))
+            Some(
+                Finding::warning(CHECK, &about, found, "check the receiver, and see SHOW NOTIFICATIONS")
+                    .listed(Listed::Yes),
+            )
         }
     }
 }

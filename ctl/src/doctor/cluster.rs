@@ -1,6 +1,6 @@
 //! Assesses cluster health from the rows of SHOW FRONTENDS, BACKENDS, BROKER, REPOSITORIES and PARTITIONS. No I/O.
 
-use super::finding::Finding;
+use super::finding::{Finding, Level, Listed};
 use super::links;
 use super::reach::judge_clock;
 use crate::sql::Row;
@@ -41,19 +41,24 @@ pub(crate) struct TableStatus {
 
 pub(crate) fn judge(shown: &ClusterStatus, own_version: &str) -> Vec<Finding> {
     let mut findings = frontends(&shown.frontends, &shown.links);
-    findings.extend(shown.backends.iter().flat_map(|row| backend(row, shown)));
+    findings.extend(shown.backends.iter().flat_map(|row| backend(row, shown)).map(listed_if_problem));
     let alive = shown.backends.iter().filter(|row| is_true(row.get("Alive"))).count();
     if shown.backends.is_empty() {
         let advice = "add each backend with ALTER SYSTEM ADD BACKEND \"host:9050\"";
         findings.push(Finding::problem("nodes", "backends", "none are registered", advice));
     }
-    findings.extend(shown.brokers.iter().map(|row| broker(row, &shown.links)));
+    findings.extend(shown.brokers.iter().map(|row| broker(row, &shown.links)).map(listed_if_problem));
     findings.extend(links::judge(&shown.links));
     findings.extend(shown.brokers.iter().filter_map(clock));
     findings.extend(versions(shown, own_version));
-    findings.extend(shown.repositories.iter().map(repository));
+    findings.extend(shown.repositories.iter().map(repository).map(listed_if_problem));
     findings.extend(tables(shown, alive));
     findings
+}
+
+/// The leader lists the backends, disks, brokers and repositories that fail, but gives no early warning.
+fn listed_if_problem(finding: Finding) -> Finding {
+    if finding.level == Level::Problem { finding.listed(Listed::Yes) } else { finding }
 }
 
 fn is_true(text: &str) -> bool {
@@ -279,7 +284,7 @@ fn health(total: &Row) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::{Level, worst};
+    use crate::doctor::finding::worst;
 
     fn frontend(master: &str, alive: &str) -> Row {
         Row::of(&[

@@ -3,6 +3,7 @@
 use crate::screen;
 use serde::Serialize;
 
+const MAX_NAMED_DATABASES: usize = 3;
 const GUIDE: &str = "The guide is /usr/share/doc/coffer-ctl/README.md, or deploy/README.md in the source tree.";
 
 /// Severity of a finding, in increasing order.
@@ -26,11 +27,71 @@ pub(crate) struct Finding {
     pub(crate) found: String,
     /// The suggested fix; empty if none is needed.
     pub(crate) advice: String,
+    /// The statements and commands that follow the advice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) steps: Vec<String>,
+    /// The affected databases.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) databases: Vec<String>,
+    /// The causes of health that it explains.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) causes: Vec<String>,
+    /// The whole message, if `found` is only its start.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) detail: String,
+    /// Whether rows are missing or cannot be read.
+    #[serde(skip)]
+    pub(crate) misses_rows: bool,
+    #[serde(skip)]
+    pub(crate) listed: Listed,
+}
+
+/// Whether the leader's list of problems covers a finding that `cofferctl` has derived itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listed {
+    No,
+    Yes,
+    /// Only if it has an outage of a repository or a broker.
+    AsOutage,
 }
 
 impl Finding {
     pub(crate) fn ok(check: &'static str, about: &str, found: impl Into<String>) -> Finding {
-        Finding { level: Level::Ok, check, about: about.to_owned(), found: found.into(), advice: String::new() }
+        Finding {
+            level: Level::Ok,
+            check,
+            about: about.to_owned(),
+            found: found.into(),
+            advice: String::new(),
+            steps: Vec::new(),
+            databases: Vec::new(),
+            causes: Vec::new(),
+            detail: String::new(),
+            misses_rows: false,
+            listed: Listed::No,
+        }
+    }
+
+    pub(crate) fn listed(self, listed: Listed) -> Finding {
+        Finding { listed, ..self }
+    }
+
+    /// The sentence that names the affected databases, with a space before it. It is empty if the subject says the same.
+    pub(crate) fn affects(&self) -> String {
+        let named = self.databases[..self.databases.len().min(MAX_NAMED_DATABASES)].join(", ");
+        match self.databases.len() {
+            0 => String::new(),
+            1 if self.about.ends_with(&format!("database {named}")) => String::new(),
+            1 => format!(" It affects database {named}."),
+            count if count <= MAX_NAMED_DATABASES => format!(" It affects the databases {named}."),
+            count => format!(" It affects {count} databases, such as {named}."),
+        }
+    }
+
+    /// What was found, and whom it affects.
+    pub(crate) fn sentences(&self) -> String {
+        let affects = self.affects();
+        format!("{}: {}{}{affects}", self.about, self.found, if affects.is_empty() { "" } else { "." })
     }
 
     pub(crate) fn warning(check: &'static str, about: &str, found: impl Into<String>, advice: &str) -> Finding {
@@ -49,7 +110,7 @@ pub(crate) fn worst(findings: &[Finding]) -> Level {
 /// Render the findings and their advice as text. The most severe come last, where they are most visible.
 pub(crate) fn text(findings: &[Finding], colours: bool) -> String {
     let mut sorted: Vec<&Finding> = findings.iter().collect();
-    sorted.sort_by_key(|finding| finding.level);
+    sorted.sort_by_key(|finding| (finding.level, finding.misses_rows));
     let mut lines = Vec::new();
     for finding in sorted {
         let (word, colour) = match finding.level {
@@ -58,10 +119,11 @@ pub(crate) fn text(findings: &[Finding], colours: bool) -> String {
             Level::Problem => ("PROBLEM", "31"),
         };
         let word = screen::coloured(word, colour, colours);
-        lines.push(format!("{word}  {:<9} {}: {}", finding.check, finding.about, finding.found));
+        lines.push(format!("{word}  {:<9} {}", finding.check, finding.sentences()));
         if !finding.advice.is_empty() {
             lines.push(format!("{:9}{:<9} -> {}", "", "", finding.advice));
         }
+        lines.extend(finding.steps.iter().map(|step| format!("{:22}{step}", "")));
     }
     if findings.iter().any(|finding| finding.advice.contains("of the guide")) {
         lines.push(GUIDE.to_owned());

@@ -1,6 +1,6 @@
 //! Assesses the rows of SHOW PROC "/links". No I/O.
 
-use super::finding::Finding;
+use super::finding::{Finding, Listed};
 use crate::sql::Row;
 
 const MAX_FINDINGS: usize = 20;
@@ -32,6 +32,7 @@ fn link(row: &Row) -> Finding {
     };
     let level = if row.get("Cause") == "STALLED" { Finding::warning } else { Finding::problem };
     level("links", &about, format!("failing for {} s: {}", row.get("Seconds"), row.get("Detail")), advice)
+        .listed(if row.get("ToRole") == "repository" { Listed::AsOutage } else { Listed::No })
 }
 
 /// The finding for a node that counts as down only because of a link.

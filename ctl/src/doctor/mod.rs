@@ -11,6 +11,7 @@ mod links;
 mod local;
 mod membership;
 mod permissions;
+pub(crate) mod problems;
 mod reach;
 
 use crate::cli::{DoctorArgs, Output};
@@ -87,6 +88,9 @@ async fn check_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir
     findings.extend(check_backups(&mut session).await);
     let notifications = optional(&mut session, SHOW_NOTIFICATIONS, &mut findings).await;
     findings.extend(notifications.iter().filter_map(backups::notification));
+    // The list reuses what the check of the backups has just read.
+    let listed = problems::read(&mut session).await.unwrap_or_default();
+    let mut findings = problems::merge(&listed, findings, &login.address, Level::Warning);
     let grants = optional(&mut session, "SHOW ALL GRANTS", &mut findings).await;
     let config = optional(&mut session, "ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"", &mut findings).await;
     findings.extend(accounts::judge(&grants, &config));

@@ -1,11 +1,11 @@
-//! `cofferctl status`: the leader's verdicts, the running jobs and the doctor's outages on one screen.
+//! `cofferctl status`: the leader's problems and verdicts, the running jobs, and the frontends and links that fail, on one screen.
 
 mod report;
 mod text;
 
 use crate::cli::{Output, OverviewArgs};
 use crate::doctor::finding::Level;
-use crate::doctor::{self, backups, optional};
+use crate::doctor::{self, backups, optional, problems};
 use crate::screen;
 use crate::sql::{Login, Session, is_unknown_proc_path};
 use coffer_stdx::{Error, Result};
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: &OverviewArgs) -> Result<ExitCode> {
 }
 
 async fn read(login: &Login) -> Result<Report> {
-    let [mut first, mut second, mut third] = [(); 3].map(|()| Session::new(login.clone()));
+    let [mut first, mut second, mut third, mut fourth] = [(); 4].map(|()| Session::new(login.clone()));
     let asked_at = Instant::now();
     let databases = async {
         match first.query("SHOW PROC '/status'").await {
@@ -64,10 +64,13 @@ async fn read(login: &Login) -> Result<Report> {
         }
         Ok(results)
     };
-    let (databases, outages, [jobs, schedules, notifications, standbys]) =
-        tokio::try_join!(databases, doctor::outages(&mut second), others)?;
+    let listed = async { Ok(problems::read(&mut fourth).await.unwrap_or_default()) };
+    let (databases, outages, [jobs, schedules, notifications, standbys], listed) =
+        tokio::try_join!(databases, doctor::outages(&mut second), others, listed)?;
     findings.extend(outages.into_iter().chain(backups::judge(&databases, &schedules)));
     findings.extend(notifications.iter().filter_map(backups::notification));
     findings.extend(report::outdated(&databases, asked_at.elapsed()));
-    Ok(Report::new(&databases, &jobs, &standbys, findings))
+    findings.extend(report::of_rows(&databases, &jobs, &standbys));
+    let findings = report::raised(&databases, findings);
+    Ok(Report::new(&databases, &jobs, problems::merge(&listed, findings, &login.address, Level::Problem)))
 }

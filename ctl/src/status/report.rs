@@ -1,6 +1,6 @@
 //! What `status` shows, and its JSON form. Pure.
 
-use crate::doctor::finding::{Finding, Level, worst};
+use crate::doctor::finding::{Finding, Level, Listed, worst};
 use crate::sql::Row;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -79,6 +79,34 @@ pub(super) fn outdated(rows: &[Row], waited: Duration) -> Vec<Finding> {
     old.into_iter().chain(unlisted).map(|text| Finding::warning("repositories", "repository", text, advice)).collect()
 }
 
+/// The repositories whose windows cannot be listed, the stalled jobs, and the standbys that are behind.
+pub(super) fn of_rows(rows: &[Row], jobs: &[Row], standbys: &[Row]) -> Vec<Finding> {
+    let doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| {
+        Some(format!("{} cannot be listed: {}", window_repository(row)?, cell(row, "WindowError")?))
+    }));
+    let doubts = doubts.into_iter().map(|text| {
+        Finding::problem("repositories", "repository", text, "see SHOW REPOSITORIES").listed(Listed::AsOutage)
+    });
+    let stalled = jobs.iter().filter(|job| job.get("Activity") == "STALLED").map(|job| {
+        let about = format!("{} job {}", job.get("Kind"), job.get("JobId"));
+        Finding::problem("jobs", &about, job.get("Cause"), "remove the cause and the job continues, or cancel it")
+    });
+    let behind = standbys.iter().filter(|standby| standby.get("Status") == "BEHIND").map(|standby| {
+        let (about, found) =
+            (format!("standby {}", standby.get("DbName")), format!("{} s behind", standby.get("LagSeconds")));
+        Finding::warning("backups", &about, found, "check that cofferctl migrate --follow is running")
+    });
+    doubts.chain(stalled.chain(behind).map(|finding| finding.listed(Listed::Yes))).collect()
+}
+
+/// Makes a database without a backup a problem. The doctor only warns about it.
+pub(super) fn raised(rows: &[Row], mut findings: Vec<Finding>) -> Vec<Finding> {
+    let at_risk = rows.iter().map(Database::of).filter(|one| one.level() == Some(Level::Problem));
+    let at_risk = BTreeSet::from_iter(at_risk.map(|one| format!("database {}", one.name)));
+    findings.iter_mut().filter(|one| at_risk.contains(&one.about)).for_each(|one| one.level = Level::Problem);
+    findings
+}
+
 impl Database {
     fn of(row: &Row) -> Database {
         Database {
@@ -131,53 +159,18 @@ impl Report {
     pub(super) fn unknown(cause: Finding) -> Report {
         Report {
             verdict: "Unknown, because the cluster cannot be asked.".to_owned(),
-            ..Report::new(&[], &[], &[], vec![cause])
+            ..Report::new(&[], &[], vec![cause])
         }
     }
 
-    pub(super) fn new(rows: &[Row], jobs: &[Row], standbys: &[Row], mut problems: Vec<Finding>) -> Report {
+    pub(super) fn new(rows: &[Row], jobs: &[Row], mut problems: Vec<Finding>) -> Report {
         let [check_age_seconds, window_age_seconds] =
             ["CheckAge", "WindowAge"].map(|column| rows.iter().filter_map(|row| row.number(column).ok()).max());
-        let doubts = BTreeSet::from_iter(rows.iter().filter_map(|row| {
-            Some(format!("{} cannot be listed: {}", window_repository(row)?, cell(row, "WindowError")?))
-        }));
-        problems.extend(
-            doubts
-                .into_iter()
-                .map(|text| Finding::problem("repositories", "repository", text, "see SHOW REPOSITORIES")),
-        );
-        for job in jobs.iter().filter(|job| job.get("Activity") == "STALLED") {
-            let about = format!("{} job {}", job.get("Kind"), job.get("JobId"));
-            problems.push(Finding::problem(
-                "jobs",
-                &about,
-                job.get("Cause"),
-                "remove the cause and the job continues, or cancel it",
-            ));
-        }
-        for standby in standbys.iter().filter(|standby| standby.get("Status") == "BEHIND") {
-            let (about, found) =
-                (format!("standby {}", standby.get("DbName")), format!("{} s behind", standby.get("LagSeconds")));
-            problems.push(Finding::warning(
-                "backups",
-                &about,
-                found,
-                "check that cofferctl migrate --follow is running",
-            ));
-        }
         problems.retain(|finding| finding.level > Level::Ok);
         let mut databases = Vec::from_iter(rows.iter().map(Database::of));
         databases.sort_by_key(|one| Reverse((one.level(), one.loss_seconds.unwrap_or(u64::MAX) / 60)));
-        // The doctor only warns about a database without a backup.
-        let at_risk = BTreeSet::from_iter(
-            databases
-                .iter()
-                .filter(|one| one.level() == Some(Level::Problem))
-                .map(|one| format!("database {}", one.name)),
-        );
-        problems.iter_mut().filter(|one| at_risk.contains(&one.about)).for_each(|one| one.level = Level::Problem);
         // One dead node breaks many links, which must not push the other problems off the screen.
-        problems.sort_by_key(|one| (one.check == "links", Reverse(one.level), one.check != "repositories"));
+        problems.sort_by_key(|one| (!one.misses_rows, one.check == "links", Reverse(one.level)));
         let levels = Vec::from_iter(databases.iter().filter_map(Database::level));
         let level = levels.iter().copied().fold(worst(&problems), Level::max);
         let (total, count) = (levels.len(), |wanted| levels.iter().filter(|level| **level == wanted).count());
@@ -216,7 +209,8 @@ mod tests {
         let rows = [Row::of(&Vec::from_iter(kept.chain(changed.iter().copied())))];
         let mut findings = backups::judge(&rows, &[]);
         findings.extend(outdated(&rows, Duration::from_secs(waited_s)));
-        Report::new(&rows, &[], &[], findings).level
+        findings.extend(of_rows(&rows, &[], &[]));
+        Report::new(&rows, &[], findings).level
     }
 
     #[test]

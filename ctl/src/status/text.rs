@@ -1,4 +1,4 @@
-//! Lays out a report in 100 columns, and in 24 lines if it has no problems. Pure.
+//! Lays out a report in 100 columns and 30 lines, or 24 without problems. Only missing rows can make it longer. Pure.
 
 use super::report::{Database, Job, Report};
 use crate::doctor::finding::{Finding, Level};
@@ -6,7 +6,10 @@ use crate::repository::size;
 use crate::screen;
 
 const WIDTH: usize = 100;
-const MAX_PROBLEMS: usize = 5;
+const HEIGHT: usize = 30;
+/// The lines that the problems may take. The tables give way to them.
+const PROBLEM_LINES: usize = 16;
+const MAX_STEPS: usize = 3;
 const MAX_PROBLEM_CHARS: usize = 350;
 const MAX_DATABASES: usize = 10;
 const MAX_JOBS: usize = 4;
@@ -23,16 +26,19 @@ pub(super) fn render(report: &Report, shows_all: bool, colours: bool) -> String 
     };
     let mut lines = vec![format!("Is my data safe? {}", screen::coloured(&report.verdict, colour, colours))];
     lines.extend((!report.problems.is_empty()).then(String::new));
-    lines.extend(report.problems.iter().take(most(MAX_PROBLEMS)).flat_map(|one| problem(one, most(MAX_PROBLEM_CHARS))));
-    lines.extend(more(report.problems.len(), MAX_PROBLEMS, "problem(s)"));
+    lines.extend(problems(&report.problems, shows_all));
+    // Besides its rows, the table of databases takes up to four lines, and that of the jobs three.
+    let room = HEIGHT.saturating_sub(height(&lines) + 4 + if report.jobs.is_empty() { 0 } else { 3 });
+    let max_jobs = MAX_JOBS.min(room / 3).max(1);
+    let max_databases = MAX_DATABASES.min(room.saturating_sub(max_jobs.min(report.jobs.len()))).max(1);
     if !report.databases.is_empty() {
         let header = ["DATABASE", "VERDICT", "OLDEST", "ANY TIME SINCE", "WOULD LOSE", "COPY", "DRILL"];
-        let rows = report.databases.iter().take(most(MAX_DATABASES)).map(database).collect();
+        let rows = report.databases.iter().take(most(max_databases)).map(database).collect();
         lines.extend([String::new(), table(&header, rows, most(WIDTH))]);
-        let are_well = report.databases.iter().skip(MAX_DATABASES).all(|one| one.level() <= Some(Level::Ok));
+        let are_well = report.databases.iter().skip(max_databases).all(|one| one.level() <= Some(Level::Ok));
         lines.extend(more(
             report.databases.len(),
-            MAX_DATABASES,
+            max_databases,
             if are_well { "without a problem" } else { "database(s)" },
         ));
         let ages = [("Backups checked", report.check_age_seconds), ("Windows read", report.window_age_seconds)];
@@ -45,9 +51,9 @@ pub(super) fn render(report: &Report, shows_all: bool, colours: bool) -> String 
         lines.push(format!("Times are UTC.{}", String::from_iter(ages.chain(legend))));
     }
     if !report.jobs.is_empty() {
-        let rows = report.jobs.iter().take(most(MAX_JOBS)).map(job).collect();
+        let rows = report.jobs.iter().take(most(max_jobs)).map(job).collect();
         lines.extend([String::new(), table(&["RUNNING", "JOB", "STATE", "PROGRESS", "TIME LEFT"], rows, most(WIDTH))]);
-        lines.extend(more(report.jobs.len(), MAX_JOBS, "job(s)"));
+        lines.extend(more(report.jobs.len(), max_jobs, "job(s)"));
     }
     lines.join("\n")
 }
@@ -69,15 +75,43 @@ fn shortened(text: &str, width: usize) -> String {
     String::from_iter(letters)
 }
 
-fn problem(finding: &Finding, max_chars: usize) -> Vec<String> {
+/// The lines that a terminal needs. Only steps are too wide, because a line break could change them.
+fn height(lines: &[String]) -> usize {
+    lines.iter().map(|line| line.chars().count().div_ceil(WIDTH).max(1)).sum()
+}
+
+/// The first problem, all that are about missing rows, and as many of the others as fit.
+fn problems(all: &[Finding], shows_all: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (at, finding) in all.iter().enumerate() {
+        let next = problem(finding, shows_all);
+        if at > 0 && !shows_all && !finding.misses_rows && height(&lines) + height(&next) > PROBLEM_LINES {
+            lines.push(format!("and {} more problem(s); --all lists them", all.len() - at));
+            break;
+        }
+        lines.extend(next);
+    }
+    lines
+}
+
+fn problem(finding: &Finding, shows_all: bool) -> Vec<String> {
     let word = if finding.level == Level::Problem { "PROBLEM" } else { "warning" };
-    let mut found = shortened(&format!("{}: {}", finding.about, finding.found), usize::MAX);
-    if let Some((limit, _)) = found.char_indices().nth(max_chars) {
+    let mut found = shortened(&finding.sentences(), usize::MAX);
+    if let Some((limit, _)) = found.char_indices().nth(MAX_PROBLEM_CHARS).filter(|_| !shows_all && !finding.misses_rows)
+    {
         // Half a sentence of advice could mislead.
         let end = [". ", "; "].iter().filter_map(|stop| found[..limit].rfind(stop)).max().unwrap_or(limit);
         found.replace_range(end.., " (--all has more)");
     }
-    [wrapped(word, &found), wrapped("     ->", &shortened(&finding.advice, usize::MAX))].concat()
+    let mut lines = wrapped(word, &found);
+    if shows_all && !finding.detail.is_empty() {
+        lines.extend(wrapped("       ", &shortened(&finding.detail, usize::MAX)));
+    }
+    lines.extend(wrapped("     ->", &shortened(&finding.advice, usize::MAX)));
+    let shown = if shows_all { finding.steps.len() } else { finding.steps.len().min(MAX_STEPS) };
+    lines.extend(finding.steps[..shown].iter().map(|step| format!("        {}", shortened(step, usize::MAX))));
+    lines.extend((shown < finding.steps.len()).then(|| "        More steps follow; --all lists them".to_owned()));
+    lines
 }
 
 fn wrapped(margin: &str, text: &str) -> Vec<String> {
@@ -124,7 +158,7 @@ fn database(one: &Database) -> Vec<String> {
         one.name.clone(),
         one.verdict.clone(),
         oldest,
-        start(&one.continuous_since, 16, absent(one.archive_repository.is_some())),
+        start(&one.continuous_since, 19, absent(one.archive_repository.is_some())),
         loss,
         copy,
         drill,
@@ -152,8 +186,27 @@ mod tests {
     #[test]
     fn a_cluster_whose_databases_have_moved_says_so_and_would_lose_nothing() {
         let rows = ["MOVED", "EMPTY"].map(|verdict| Row::of(&[("DbName", "d"), ("Verdict", verdict)]));
-        let text = render(&Report::new(&rows, &[], &[], Vec::new()), false, false);
+        let text = render(&Report::new(&rows, &[], Vec::new()), false, false);
         assert!(text.contains("1 database(s) have moved") && !text.contains("everything"), "{text}");
+    }
+
+    #[test]
+    fn problems_fit_one_screen_and_missing_rows_are_never_cut_off() {
+        let rows = Vec::from_iter((0..100).map(|_| Row::of(&[("DbName", "d"), ("Verdict", "AT_RISK")])));
+        let jobs = vec![Row::of(&[("Kind", "BACKUP")]); 9];
+        let problem = |about: &str| Finding {
+            steps: vec!["s".repeat(120); 20],
+            databases: vec!["d".to_owned(); 100],
+            ..Finding::problem("", about, "word ".repeat(200), "act")
+        };
+        for count in 1..4 {
+            let text = render(&Report::new(&rows, &jobs, vec![problem("a"); count]), false, false);
+            assert!(height(&Vec::from_iter(text.lines().map(str::to_owned))) <= HEIGHT, "{text}");
+        }
+        let rows_gone = |about| Finding { misses_rows: true, ..problem(about) };
+        let text =
+            render(&Report::new(&rows, &[], vec![problem("other"), rows_gone("one"), rows_gone("two")]), false, false);
+        assert!(text.contains("two:") && text.contains("1 more problem") && !text.contains("--all has more"), "{text}");
     }
 
     #[test]
@@ -174,10 +227,10 @@ mod tests {
                 Row::of(&[("Kind", "BACKUP"), ("DbName", &"d".repeat(256)), ("BytesDone", "1"), ("BytesTotal", "4")]);
                 50
             ];
-        let healthy = render(&Report::new(&rows, &jobs, &[], Vec::new()), false, false);
+        let healthy = render(&Report::new(&rows, &jobs, Vec::new()), false, false);
         assert!(healthy.lines().count() <= 24 && healthy.contains("Yes. 1000") && healthy.contains("25%"), "{healthy}");
         rows.push(row("shop", "UNPROTECTED"));
-        let report = Report::new(&rows, &[], &[], vec![Finding::warning("", "a\u{1b}", "x".repeat(999), "do this")]);
+        let report = Report::new(&rows, &[], vec![Finding::warning("", "a\u{1b}", "x".repeat(999), "do this")]);
         let text = render(&report, false, false);
         assert!(
             report.level == Level::Problem

@@ -214,6 +214,7 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
             let trimmed = path.trim().trim_matches('/');
             match trimmed.split_once('/').unwrap_or((trimmed, "")) {
                 ("protection", database) => backup::coverage::show(context, session, database).await,
+                ("problems", "") => Box::pin(backup::problems::show(context, session)).await,
                 ("status", "") => Box::pin(backup::coverage::status(context, session)).await,
                 ("metadata_export", "") => Ok(Answer::Rows(context.meta.view(metadata_export::show))),
                 ("links", "") => Ok(Answer::Rows(Box::pin(show::links::show(context)).await)),

@@ -39,6 +39,13 @@ impl OnRecord {
         OnRecord { snapshots: health.damaged, segments: health.segments, unreadable: health.unreadable }
     }
 
+    /// The labels of the snapshots that it calls damaged, newest first. Some may have been dropped since.
+    pub fn labels(&self) -> Vec<String> {
+        let mut snapshots = Vec::from_iter(&self.snapshots);
+        snapshots.sort_by_key(|id| std::cmp::Reverse(id.timestamp()));
+        snapshots.into_iter().map(|id| id.label().to_owned()).collect()
+    }
+
     /// The row of a listing that says that the health record cannot be read. Its name is no valid label.
     pub(super) fn unreadable_entry(self, layout: &Layout) -> Option<Stray> {
         self.unreadable.map(|error| Stray {

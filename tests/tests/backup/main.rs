@@ -1,5 +1,6 @@
 //! End-to-end tests of backup, restore and repositories.
 
+mod advice;
 mod azure;
 mod backup_statements;
 mod brokers;

@@ -40,7 +40,13 @@ async fn doctor(cluster: &Cluster) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::new(program("cofferctl")?);
     command.args(["doctor", "--mysql", &cluster.frontend().mysql, "--config-dir"]).arg(cluster.dir().join("none"));
     let text = String::from_utf8(command.output().await?.stdout)?;
-    Ok(text.lines().filter(|line| line.starts_with("PROBLEM  backups")).collect::<Vec<_>>().join("\n"))
+    Ok(text
+        .lines()
+        .filter(|line| {
+            ["PROBLEM  backups", "PROBLEM  brokers", "PROBLEM  jobs"].iter().any(|start| line.starts_with(start))
+        })
+        .collect::<Vec<_>>()
+        .join("\n"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +74,8 @@ async fn a_stalled_schedule_is_reported_everywhere_and_gives_way() -> Outcome {
     {
         assert!(metrics.contains(line), "{line} in {metrics}");
     }
-    assert!(doctor(&cluster).await?.contains("STALLED"));
+    let said = doctor(&cluster).await?;
+    assert!(said.lines().count() == 1 && said.contains("repository far"), "{said}");
 
     sql.run("CREATE BACKUP SCHEDULE onsite FOR DATABASE d TO near EVERY 1 DAY").await?;
     sql.run("RUN BACKUP SCHEDULE onsite").await?;

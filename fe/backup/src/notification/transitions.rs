@@ -3,7 +3,7 @@
 
 use crate::context::Context;
 use crate::status::cause::Cause;
-use crate::status::coverage::{self, Finding};
+use crate::status::coverage;
 use crate::status::health::Monitor;
 use coffer_fe_meta::catalog::job_condition::Activity;
 use coffer_fe_meta::catalog::notification::{EventKind, Problems};
@@ -59,10 +59,13 @@ impl Duty for Transitions {
         let (reported, failed, none) = (&state.notifications.reported, with_failure(&state), Problems::new());
         let dropped = reported.keys().filter(|db| !state.databases.contains_key(db));
         let mut changes: Vec<(DbId, Problems)> = dropped.map(|db| (*db, Problems::new())).collect();
+        let faults = monitor.problems(&context, &state, &health);
+        let lines = Vec::from_iter(faults.iter().map(|problem| (problem, problem.line())));
         for (db, health) in &health {
             let before = reported.get(db).unwrap_or(&none);
-            let findings =
-                health.findings.iter().filter_map(|Finding { cause, text, .. }| Some(((*cause)?, text.as_str())));
+            let findings = health.causes().into_iter().filter_map(|cause| {
+                lines.iter().find(|(problem, _)| problem.explains(*db, cause)).map(|(_, line)| (cause, line.as_str()))
+            });
             let is_brief = health.unreadable.lasted < OUTAGE_DELAY && !before.contains_key(&EventKind::Damaged);
             let findings = findings.filter(|(cause, _)| !(is_brief && *cause == Cause::Unavailable));
             let schedules = || coverage::schedules(&state, &state.databases[db]);

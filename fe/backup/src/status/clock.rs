@@ -2,6 +2,7 @@
 
 use super::cause::Cause;
 use super::finding::{Finding, Status};
+use super::origin::Origin;
 use crate::dating::Dating;
 use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::catalog::database::Database;
@@ -37,9 +38,9 @@ pub(super) fn clock_steps(state: &State, now_ms: u64) -> impl Iterator<Item = Fi
 pub(super) fn misdated_backup(state: &State, database: &Database) -> Option<Finding> {
     let newest = state.backup_history.get(&database.id)?.newest()?;
     Dating::by_log(state).of_finished_backup(newest).is_wrong.then(|| {
-        Finding::new(
-            Status::Warning,
+        Finding::warning(
             Cause::Clock,
+            Origin::Backup(newest.repository),
             format!("A wrong clock dated the newest backup, '{}'; take another", newest.label),
         )
     })

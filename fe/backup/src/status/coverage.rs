@@ -2,22 +2,23 @@
 //!
 //! SHOW, the console, the metrics, notifications and `cofferctl doctor` all report the result of `assess`.
 
+pub use super::backups::{Candidate, candidates, recent_repositories, schedules};
 pub use super::finding::{Finding, Status};
 pub use crate::compat::in_coverage::*;
 
+use super::backups::{self, history, repositories};
 use super::cause::Cause;
 use super::clock::{clock_steps, misdated_backup};
 use super::copies::CopyStatus;
+use super::origin::{Origin, Part};
 use super::unreadable::Unreadable;
 use super::{archive, copies, drills, global, lateness, lost, migration, pace, runs, set_aside};
 use crate::damage::InRepository;
-use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::cluster_recovery::RECOVERS_CLUSTER;
-use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::extensions::Extensions;
-use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
+use coffer_fe_meta::catalog::job::RestoreState;
 use coffer_fe_meta::catalog::migration::Role;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
@@ -27,32 +28,13 @@ use coffer_fe_schema::text::time;
 use coffer_proto::ids::{JobId, PartitionId, RepositoryId};
 use coffer_repo::Listed;
 use coffer_repo::view::KnownDamage;
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum backups per database to look up in their repositories.
-const MAX_CANDIDATES: usize = 8;
 /// Maximum tables named in one finding.
 const MAX_NAMED_TABLES: usize = 5;
 /// Without an active schedule, a backup is overdue at this age.
 const UNSCHEDULED_MAX_AGE_MS: u64 = 36 * 3_600_000;
-
-/// A finished backup, which may have been dropped since.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
-    pub finished_ms: u64,
-    pub repository: RepositoryId,
-    pub label: String,
-    pub timestamp: String,
-}
-
-impl Candidate {
-    fn of(past: &PastBackup) -> Candidate {
-        let (label, timestamp) = (past.label.clone(), past.timestamp.clone());
-        Candidate { finished_ms: past.finished_ms, repository: past.repository, label, timestamp }
-    }
-}
 
 /// The newest backup that may still exist.
 #[derive(Debug, Clone)]
@@ -119,64 +101,11 @@ pub(crate) struct Observed<'a> {
     pub(crate) now_ms: u64,
 }
 
-/// A database's recorded backups in the registered repositories, even in one that was dropped and created again.
-fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = PastBackup> + use<'a> {
-    state.ordinary_backups(database.id).into_iter().flat_map(|history| {
-        state.repositories.values().flat_map(|repository| {
-            history.in_repository(repository).into_iter().map(|past| PastBackup { repository: repository.id, ..past })
-        })
-    })
-}
-
-/// The recent backups of a database in repositories that still exist, newest first. Job ids give the order, because the
-/// clock may have gone back.
-pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
-    let mut all = Vec::from_iter(history(state, database).map(|past| (past.job, Candidate::of(&past))));
-    // Add the finished jobs too, because Coffer 0.1.0 recorded its backups only in the job list.
-    let jobs = state.backups.values().filter(|job| job.db == database.id && !job.is_for_migration());
-    all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| {
-        let (label, timestamp) = (job.label.clone(), job.timestamp.clone());
-        (job.id, Candidate { finished_ms: job.times.finished, repository: job.repository, label, timestamp })
-    }));
-    all.retain(|(_, backup)| state.repositories.contains_key(&backup.repository));
-    all.sort_by_key(|(job, backup)| Reverse((*job, backup.finished_ms)));
-    all.dedup();
-    all.into_iter().take(MAX_CANDIDATES).map(|(_, backup)| backup).collect()
-}
-
 /// The other backups that are some partition's last, if the newest one holds only part of the database.
 pub(super) fn supplements(state: &State, database: &Database, newest: &Newest) -> Vec<Candidate> {
     let is_partial = newest.listed.iter().flat_map(|listed| &listed.summary).any(|summary| summary.partial);
     let last = history(state, database).filter(|past| is_partial && !past.versions.is_empty());
     last.map(|past| Candidate::of(&past)).filter(|backup| *backup != newest.backup).collect()
-}
-
-/// The newest copy of a database by each of its schedules.
-pub(super) fn copies(state: &State, database: &Database) -> Vec<Candidate> {
-    let newest = |schedule: &Schedule| {
-        let copies = state.extensions().schedule_copies.get(&schedule.id)?;
-        let ((backup, timestamp), repository) =
-            (copies.newest.get(&database.id)?.clone(), state.find_repository(&copies.target)?.id);
-        Some(Candidate { finished_ms: backup.finished_ms, repository, label: backup.label, timestamp })
-    };
-    schedules(state, database).filter_map(newest).collect()
-}
-
-/// The repositories that a schedule writes to.
-fn repositories(state: &State, schedule: &Schedule) -> impl Iterator<Item = RepositoryId> + use<> {
-    let second = schedule.spec.properties.get(COPY_TO).and_then(|name| state.find_repository(name));
-    [schedule.spec.repository].into_iter().chain(second.map(|found| found.id))
-}
-
-/// The repositories of the database's recent backups.
-pub fn recent_repositories(state: &State, database: &Database) -> Vec<RepositoryId> {
-    candidates(state, database).into_iter().map(|backup| backup.repository).collect()
-}
-
-/// The schedules that cover a database, paused ones included.
-pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = &'a Schedule> {
-    let all = state.schedules.values().filter(|_| !state.is_transient(database));
-    all.filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
 }
 
 pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>) -> Health {
@@ -190,8 +119,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         findings.extend(clock_steps(state, now_ms).chain(misdated_backup(state, database)));
         let used = schedules(state, database).flat_map(|schedule| repositories(state, schedule));
         let used = used.chain(newest.as_ref().map(|newest| newest.backup.repository));
-        let unlocked = super::locks::problems(state, database.id, used.collect());
-        findings.extend(unlocked.into_iter().map(|text| Finding::new(Status::Warning, Cause::Unlocked, text)));
+        findings.extend(super::locks::problems(state, database.id, used.collect()));
     }
     match &newest {
         None if state.attachments.contains_key(&database.id) => {
@@ -215,8 +143,10 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
             tables_left_out = missing_tables(state, database, &gone, &mut findings);
             // A failure of the whole run is reported once, for the database.
             let working = schedules(state, database).filter(|one| runs::problem(state, one, &database.name).is_none());
-            let problems = working.flat_map(|schedule| global::problems(state, schedule, lost_globals));
-            findings.extend(problems.map(|text| Finding::new(Status::Warning, Cause::Incomplete, text)));
+            for schedule in working {
+                let problems = global::problems(state, schedule, lost_globals).into_iter();
+                findings.extend(problems.map(|text| of_schedule(schedule, Part::Coverage, Cause::Incomplete, text)));
+            }
             let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
             former_name = summary.map(|summary| summary.database.clone()).filter(|name| *name != database.name);
             findings.extend(
@@ -238,7 +168,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
     let mildest = if newest.is_some() { Status::Ok } else { Status::Empty };
     findings.extend(work_in_progress(state, database, mildest, now_ms));
     findings.sort();
-    let is_copy_gone = copies(state, database).iter().any(|copy| gone.contains(copy));
+    let is_copy_gone = backups::copies(state, database).iter().any(|copy| gone.contains(copy));
     let statuses = schedules(state, database).filter_map(|one| copies::status(state, one, database.id, now_ms));
     let copy = statuses.chain(is_copy_gone.then_some(CopyStatus::Failing)).max();
     let lost_tablets = state.extensions().lost.of(database).count() as u64;
@@ -276,15 +206,25 @@ fn problems_in_catalog(state: &State, database: &Database, now_ms: u64) -> Vec<F
     findings.extend(failures(state, database));
     findings.extend(schedules(state, database).filter_map(|schedule| {
         let (cause, text) = archive::problem(state, schedule, database.id, now_ms)?;
-        Some(Finding::new(Status::Warning, cause, format!("The archive of schedule {} {text}", schedule.spec.name)))
+        Some(of_schedule(
+            schedule,
+            Part::Archive,
+            cause,
+            format!("The archive of schedule {} {text}", schedule.spec.name),
+        ))
     }));
-    findings.extend(lost::problem(state, database).map(|text| Finding::new(Status::Warning, Cause::Damaged, text)));
+    findings
+        .extend(lost::problem(state, database).map(|text| Finding::warning(Cause::Damaged, Origin::LostTablets, text)));
     findings.extend(
         set_aside::problems(state, database)
             .into_iter()
             .map(|text| Finding::new(Status::Warning, Cause::SetAside, text)),
     );
     findings
+}
+
+fn of_schedule(schedule: &Schedule, part: Part, cause: Cause, text: String) -> Finding {
+    Finding::warning(cause, Origin::Schedule(schedule.id.clone(), part), text)
 }
 
 fn failed_verifications(state: &State, database: &Database) -> Vec<Finding> {
@@ -294,7 +234,7 @@ fn failed_verifications(state: &State, database: &Database) -> Vec<Finding> {
             schedule.spec.name,
             schedule.verify_error.as_ref()?.message
         );
-        Some(Finding::new(Status::Warning, Cause::Failing, text))
+        Some(of_schedule(schedule, Part::Verification, Cause::Failing, text))
     };
     schedules(state, database).filter_map(finding).collect()
 }
@@ -304,7 +244,7 @@ fn failed_recovery(state: &State, database: &Database) -> Option<Finding> {
     let has_failed = job.state == RestoreState::Cancelled && !state.job_summary(job.id)?.is_continued;
     (has_failed && job.properties.contains_key(RECOVERS_CLUSTER)).then(|| {
         let text = format!("RESTORE ALL DATABASES failed to restore it from {}; see SHOW RESTORE", job.label);
-        Finding::new(Status::Warning, Cause::Failing, text)
+        Finding::warning(Cause::Failing, Origin::Recovery, text)
     })
 }
 
@@ -313,39 +253,35 @@ fn copies_and_drills(state: &State, database: &Database, gone: &[Candidate], now
     for schedule in schedules(state, database) {
         let subject = format!("The copy of schedule {}", schedule.spec.name);
         if let Some((cause, text)) = copies::copy_problem(state, schedule, Some(database.id), now_ms) {
-            found.push(Finding::new(Status::Warning, cause, format!("{subject} {text}")));
+            found.push(of_schedule(schedule, Part::Copy, cause, format!("{subject} {text}")));
         } else if copies::backup_lag_ms(state, schedule, Some(database.id), now_ms) > Some(0) {
             found.push(Finding::note(Status::Ok, format!("{subject} does not have the newest backup yet")));
         }
     }
-    for copy in copies(state, database).iter().filter(|copy| gone.contains(copy)) {
+    for copy in backups::copies(state, database).iter().filter(|copy| gone.contains(copy)) {
         let repository = &state.repositories[&copy.repository].name;
         let text = format!(
             "The copy of {} in repository {repository} is gone or damaged; see SHOW SNAPSHOT, and use COPY SNAPSHOT if the original is intact",
             copy.label
         );
-        found.push(Finding::new(Status::Warning, Cause::Incomplete, text));
+        found.push(Finding::warning(Cause::Incomplete, Origin::LostCopy(copy.label.clone(), copy.repository), text));
     }
-    if let Some(error) = drills::last_drill(state, database.id).and_then(|record| record.error.as_ref()) {
-        found.push(Finding::new(Status::Warning, Cause::Failing, format!("A restore drill failed: {}", error.message)));
-    }
-    found
-        .extend(drills::wrong_rows(state, database.id).map(|text| Finding::new(Status::Warning, Cause::Failing, text)));
+    found.extend(drills::failure(state, database.id).into_iter().chain(drills::wrong_rows(state, database.id)));
     found.extend(schedules(state, database).filter_map(|schedule| {
-        Some(Finding::new(Status::Warning, Cause::Incomplete, drills::suspect_backup(state, schedule, database)?))
+        Some(of_schedule(
+            schedule,
+            Part::Coverage,
+            Cause::Incomplete,
+            drills::suspect_backup(state, schedule, database)?,
+        ))
     }));
     let drilling = schedules(state, database).filter(|one| one.spec.properties.contains_key(DRILL_EVERY));
     let drilled = BTreeSet::from_iter(drilling.flat_map(|one| repositories(state, one)));
     found.extend(drilled.iter().flat_map(|id| drills::rotation(state, database.id, *id)));
-    if let Some(why) =
-        drilled.iter().find_map(|id| state.extensions().drilled.get(&database.id)?.get(id)?.cancelled.as_ref())
-    {
-        found.push(Finding::new(
-            Status::Warning,
-            Cause::Cancelled,
-            format!("A scheduled drill was cancelled: {}", why.message),
-        ));
-    }
+    found.extend(drilled.iter().find_map(|id| {
+        let why = &state.extensions().drilled.get(&database.id)?.get(id)?.cancelled.as_ref()?.message;
+        Some(Finding::warning(Cause::Cancelled, Origin::Drill(*id), format!("A scheduled drill was cancelled: {why}")))
+    }));
     if database.pauses_partition_drops() {
         found.push(Finding::note(
             Status::Ok,
@@ -394,13 +330,10 @@ fn halt(job: &JobSummary<'_>) -> Option<Finding> {
     if let Some(stall) = job.stall {
         let text = format!("{subject} is stalled since {} UTC: {}", time(stall.since_ms), stall.error.message);
         // `copy_problem` reports a copy's stall together with its lag.
-        return (job.kind != Kind::Copy).then(|| Finding::new(Status::Warning, Cause::Stalled, text));
+        return (job.kind != Kind::Copy).then(|| Finding::warning(Cause::Stalled, Origin::Job(job.id), text));
     }
-    Some(Finding::new(
-        Status::Ok,
-        Cause::Paused,
-        format!("{subject} is paused until {} UTC", time(job.pause?.until_ms)),
-    ))
+    let text = format!("{subject} is paused until {} UTC", time(job.pause?.until_ms));
+    Some(Finding::new(Status::Ok, Cause::Paused, text).about(Origin::Job(job.id)))
 }
 
 fn failures(state: &State, database: &Database) -> Vec<Finding> {
@@ -410,18 +343,20 @@ fn failures(state: &State, database: &Database) -> Vec<Finding> {
         if state.ledger(schedule).is_some_and(|ledger| ledger.is_paused_by_recovery()) {
             let resume = format!("check the data, then run RESUME BACKUP SCHEDULE `{name}`");
             let text = format!("Schedule {name} is paused since the metadata was recovered; {resume}");
-            found.push(Finding::new(Status::Warning, Cause::Paused, text));
+            found.push(of_schedule(schedule, Part::Pause, Cause::Paused, text));
             continue;
         }
         if let Some(problem) = runs::failure(state, schedule, &database.name) {
-            found.push(Finding::new(
-                Status::Warning,
+            found.push(of_schedule(
+                schedule,
+                Part::Run,
                 problem.cause,
                 format!("Schedule {name} failed: {}", problem.message),
             ));
         }
         if schedule.paused {
-            found.push(Finding::new(Status::Ok, Cause::Paused, format!("Schedule {name} is paused")));
+            let paused = of_schedule(schedule, Part::Pause, Cause::Paused, format!("Schedule {name} is paused"));
+            found.push(Finding { status: Status::Ok, ..paused });
         }
     }
     // A backup that merely gave way to a restore or to its successor says nothing about the attempt before it.
@@ -435,15 +370,20 @@ fn failures(state: &State, database: &Database) -> Vec<Finding> {
         && let Some(error) = &job.error
         && !(job.schedule.is_some() && found.iter().any(|finding| finding.status == Status::Warning))
     {
-        found.push(Finding::new(
-            Status::Warning,
-            cause,
-            format!("Backup {} did not finish: {}", job.label, error.message),
-        ));
+        let origin = match job.schedule.as_ref().filter(|run| state.schedules.contains_key(&run.id)) {
+            Some(run) => Origin::Schedule(run.id.clone(), Part::Coverage),
+            None => Origin::Backup(job.repository),
+        };
+        found.push(Finding::warning(cause, origin, format!("Backup {} did not finish: {}", job.label, error.message)));
     }
     found.extend(schedules(state, database).filter_map(|schedule| {
         let (name, error) = (&schedule.spec.name, &schedule.retention_error.as_ref()?.message);
-        Some(Finding::new(Status::Warning, Cause::Failing, format!("Retention of schedule {name} failed: {error}")))
+        Some(of_schedule(
+            schedule,
+            Part::Retention,
+            Cause::Failing,
+            format!("Retention of schedule {name} failed: {error}"),
+        ))
     }));
     found
 }
@@ -458,7 +398,7 @@ fn unreachable_repositories(
         let (repository, fault) =
             repositories(state, schedule).find_map(|id| state.repositories.get(&id).zip(faults.get(&id)))?;
         let text = format!("Schedule {} cannot use repository {}: {fault}", schedule.spec.name, repository.name);
-        Some(Finding::new(Status::Warning, Cause::Unwritable, text))
+        Some(Finding::warning(Cause::Unwritable, Origin::Repository(repository.id), text))
     };
     schedules(state, database).filter(|schedule| !schedule.paused).filter_map(finding).collect()
 }
@@ -480,10 +420,10 @@ fn other_damage(state: &State, database: &Database, newest: Option<&Newest>, rec
         let repository = state.repositories.get(id)?;
         match InRepository::of(state, repository, recorded.get(id)) {
             InRepository::Nothing => None,
-            InRepository::Damage(text) => Some(Finding::new(Status::Warning, Cause::Damaged, text)),
+            InRepository::Damage(text) => Some(Finding::warning(Cause::Damaged, Origin::Damage(*id), text)),
             InRepository::Unknown(error) => {
                 let text = format!("Cannot tell whether repository {} records damage: {error}", repository.name);
-                Some(Finding::new(Status::Unknown, Cause::Unreadable, text))
+                Some(Finding::new(Status::Unknown, Cause::Unreadable, text).about(Origin::Repository(*id)))
             }
         }
     };
@@ -491,16 +431,18 @@ fn other_damage(state: &State, database: &Database, newest: Option<&Newest>, rec
 }
 
 fn integrity(newest: &Newest) -> Option<Finding> {
+    let repository = newest.backup.repository;
     let listed = match &newest.listed {
         Ok(listed) => listed,
         Err(error) => {
             let text = format!("The repository cannot be read; see SHOW REPOSITORIES and SHOW BROKER. {error}");
-            return Some(Finding::new(Status::Unknown, Cause::Unreadable, text));
+            return Some(Finding::new(Status::Unknown, Cause::Unreadable, text).about(Origin::Repository(repository)));
         }
     };
     let damage = listed.verdict().map_or_else(|error| Some(error.to_string()), |one| Some(one.damage()?.to_string()));
     if let Some(damage) = damage {
-        return Some(Finding::new(Status::Damaged, Cause::Damaged, format!("The newest backup is damaged: {damage}")));
+        let text = format!("The newest backup is damaged: {damage}");
+        return Some(Finding::new(Status::Damaged, Cause::Damaged, text).about(Origin::Damage(repository)));
     }
     if let Some(lacks) = listed.summary.as_ref().and_then(|summary| summary.lost_partitions().describe()) {
         return Some(Finding::new(Status::Warning, Cause::Incomplete, format!("The newest backup {lacks}")));
@@ -550,7 +492,7 @@ fn missing_tables(state: &State, database: &Database, gone: &[Candidate], findin
         let others = tables.split_off(tables.len().min(MAX_NAMED_TABLES)).len();
         let more = if others > 0 { format!(" and {others} more") } else { String::new() };
         let cause = (status == Status::Warning).then_some(Cause::Incomplete);
-        Finding { status, cause, text: format!("{what}: {}{more}", tables.join(", ")) }
+        Finding { status, cause, text: format!("{what}: {}{more}", tables.join(", ")), origin: Origin::Database }
     };
     findings.extend(missing.into_iter().map(describe));
     left_out

@@ -2,6 +2,7 @@
 
 use super::cause::Cause;
 use super::finding::{Finding, Status};
+use super::origin::Origin;
 use crate::durations::about;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::drill::{DrillRecord, DrillRound};
@@ -12,9 +13,24 @@ use coffer_proto::ids::{DbId, RepositoryId};
 
 /// The drills of a database in the repository where one has failed, or else where one passed last.
 pub fn last_drill(state: &State, db: DbId) -> Option<&DrillRecord> {
-    let records =
-        state.extensions().drilled.get(&db)?.values().filter(|record| record.passed_ms > 0 || record.error.is_some());
-    records.max_by_key(|record| (record.error.as_ref().map(|error| error.at_ms), record.passed_ms))
+    last_with_repository(state, db).map(|(_, record)| record)
+}
+
+fn last_with_repository(state: &State, db: DbId) -> Option<(&RepositoryId, &DrillRecord)> {
+    let records = state
+        .extensions()
+        .drilled
+        .get(&db)?
+        .iter()
+        .filter(|(_, record)| record.passed_ms > 0 || record.error.is_some());
+    records.max_by_key(|(_, record)| (record.error.as_ref().map(|error| error.at_ms), record.passed_ms))
+}
+
+/// The last failure that still stands.
+pub(super) fn failure(state: &State, db: DbId) -> Option<Finding> {
+    let (repository, record) = last_with_repository(state, db)?;
+    let text = format!("A restore drill failed: {}", record.error.as_ref()?.message);
+    Some(Finding::warning(Cause::Failing, Origin::Drill(*repository), text))
 }
 
 /// How much the scheduled drills of a repository have restored, if one drill does not cover the database.
@@ -37,17 +53,24 @@ pub(super) fn rotation(state: &State, db: DbId, repository: RepositoryId) -> Vec
     let oversized = (rotation.oversized_bytes > 0).then(|| {
         let size = text::size(rotation.oversized_bytes);
         let text = format!("Drills in repository {name} leave out {size}, because single tablets exceed their limit; raise drill_space_limit");
-        Finding::new(Status::Warning, Cause::Failing, text)
+        Finding::warning(Cause::Failing, Origin::DrillLimit(repository.id), text)
     });
     oversized.into_iter().chain(note).collect()
 }
 
 /// One problem for each repository in which a finding of wrong rows stands.
-pub(super) fn wrong_rows(state: &State, db: DbId) -> impl Iterator<Item = String> {
+pub(super) fn wrong_rows(state: &State, db: DbId) -> impl Iterator<Item = Finding> {
     let records = state.extensions().drilled.get(&db).into_iter().flatten();
-    records.filter(|(_, record)| record.had_wrong_rows).map(|(id, _)| match state.repositories.get(id) {
-        Some(one) => format!("Backups in repository {} may have wrong rows; drill a new full backup there", one.name),
-        None => "A backup in a dropped repository had wrong rows; drill a new full backup in any repository".to_owned(),
+    records.filter(|(_, record)| record.had_wrong_rows).map(|(id, _)| {
+        let text = match state.repositories.get(id) {
+            Some(one) => {
+                format!("Backups in repository {} may have wrong rows; drill a new full backup there", one.name)
+            }
+            None => {
+                "A backup in a dropped repository had wrong rows; drill a new full backup in any repository".to_owned()
+            }
+        };
+        Finding::warning(Cause::Failing, Origin::WrongRows(*id), text)
     })
 }
 

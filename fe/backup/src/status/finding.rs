@@ -1,6 +1,7 @@
 //! One statement about a database's protection, and how urgent it is.
 
 use super::cause::Cause;
+use super::origin::Origin;
 
 /// A database's protection status, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,14 +43,24 @@ pub struct Finding {
     /// `None` for a mere note.
     pub cause: Option<Cause>,
     pub text: String,
+    pub(super) origin: Origin,
 }
 
 impl Finding {
     pub(super) fn new(status: Status, cause: Cause, text: impl Into<String>) -> Finding {
-        Finding { status, cause: Some(cause), text: text.into() }
+        Finding { status, cause: Some(cause), text: text.into(), origin: Origin::Database }
+    }
+
+    /// A finding with the status `Warning`.
+    pub(super) fn warning(cause: Cause, origin: Origin, text: impl Into<String>) -> Finding {
+        Finding::new(Status::Warning, cause, text).about(origin)
+    }
+
+    pub(super) fn about(self, origin: Origin) -> Finding {
+        Finding { origin, ..self }
     }
 
     pub(super) fn note(status: Status, text: impl Into<String>) -> Finding {
-        Finding { status, cause: None, text: text.into() }
+        Finding { status, cause: None, text: text.into(), origin: Origin::Database }
     }
 }

@@ -1,8 +1,11 @@
 //! Gathers the inputs of the health model for every database, and caches what it reads from repositories.
 
+use super::backups;
 use super::coverage::{self, Candidate, Health, Newest, Observed};
 use super::global::Place;
-use super::newest::{Caller, Records, find_newest_of, look_up_all, lost_globals};
+use super::newest::{Caller, DamagedSnapshots, Records, find_newest_of, look_up_all, lost_globals};
+use super::problems::outages::Outages;
+use super::problems::{self, Problem};
 use super::unreadable::Scans;
 use crate::context::Context;
 use coffer_fe_meta::catalog::database::Database;
@@ -33,6 +36,8 @@ const CONTACT_WAIT: Duration = Duration::from_secs(2);
 pub struct Monitor {
     lookups: Arc<Mutex<BTreeMap<DbId, Lookup>>>,
     scans: Arc<Mutex<Scans>>,
+    /// What the last lookup in each repository has found.
+    damaged: Arc<Mutex<DamagedSnapshots>>,
     /// Held while repositories are read, so that frequent callers do not pile up requests.
     reading: Arc<tokio::sync::Mutex<()>>,
 }
@@ -97,6 +102,12 @@ impl Monitor {
         self.known(context, state).await
     }
 
+    /// What is at fault, given the `health` that this monitor has reported for `state`. Reads no repository.
+    pub fn problems(&self, context: &Context, state: &State, health: &BTreeMap<DbId, Health>) -> Vec<Problem> {
+        let damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        problems::list(state, health, &Outages::observe(context, state, damaged), now_ms())
+    }
+
     /// The age of the oldest lookup that a report on `state` would use; `None` before the first.
     pub fn lookup_age(&self, state: &State) -> Option<Duration> {
         self.lookups()
@@ -140,12 +151,17 @@ impl Monitor {
             gone.entry(db).or_default().extend(listed.is_none().then_some(backup));
         }
         let copies =
-            databases.iter().flat_map(|db| coverage::copies(state, db).into_iter().map(|copy| (db.id, copy))).collect();
+            databases.iter().flat_map(|db| backups::copies(state, db).into_iter().map(|copy| (db.id, copy))).collect();
         for (db, copy, listed) in look_up_all(context, state, copies, caller, &records).await {
             let is_intact = matches!(listed, Some(Ok(listed)) if listed.is_whole());
             gone.entry(db).or_default().extend((!is_intact).then_some(copy));
         }
+        let named = records.name_damaged(state, &found).boxed().await;
         let recorded = Arc::new(records.confirm().await);
+        let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
+        damaged.retain(|id, _| state.repositories.contains_key(id));
+        damaged.extend(named);
+        drop(damaged);
         let mut lookups = self.lookups();
         lookups.retain(|db, lookup| state.databases.contains_key(db) || lookup.at > at);
         for database in databases {

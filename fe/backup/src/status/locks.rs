@@ -1,12 +1,15 @@
 //! Finds the backups and copies that lack their repository's Object Lock. Pure.
 
+use super::cause::Cause;
+use super::finding::Finding;
+use super::origin::Origin;
 use coffer_fe_meta::catalog::copy::GLOBAL_DB;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use std::collections::BTreeSet;
 
-/// At most one text for each of the repositories that the database relies on.
-pub(super) fn problems(state: &State, db: DbId, repositories: BTreeSet<RepositoryId>) -> Vec<String> {
+/// At most one finding for each of the repositories that the database relies on.
+pub(super) fn problems(state: &State, db: DbId, repositories: BTreeSet<RepositoryId>) -> Vec<Finding> {
     let problem = |id: RepositoryId| {
         let (lock, name) = (state.extensions().locks.get(&id)?, &state.repositories.get(&id)?.name);
         if let Some(why) = &lock.shortfall {
@@ -22,5 +25,8 @@ pub(super) fn problems(state: &State, db: DbId, repositories: BTreeSet<Repositor
             "The last {what} in repository {name} was stored without its Object Lock: {why}. Repeat it once locking works"
         ))
     };
-    repositories.into_iter().filter_map(problem).collect()
+    repositories
+        .into_iter()
+        .filter_map(|id| Some(Finding::warning(Cause::Unlocked, Origin::Lock(id), problem(id)?)))
+        .collect()
 }

@@ -2,6 +2,7 @@
 
 use super::cause::Cause;
 use super::finding::{Finding, Status};
+use super::origin::Origin;
 use coffer_fe_meta::catalog::database::{Database, STANDBY_TIMESTAMP};
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
 use coffer_fe_meta::catalog::migration::Role;
@@ -48,9 +49,9 @@ impl Lag {
 
     fn finding(self, text: String, advice: &str) -> Finding {
         match self.is_behind() {
-            true => Finding::new(
-                Status::Warning,
+            true => Finding::warning(
                 Cause::StandbyBehind,
+                Origin::Standby,
                 format!("{text}. Its passes have stopped or are slow{advice}"),
             ),
             false => Finding::note(Status::Empty, text),
@@ -84,7 +85,7 @@ pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<F
             let text = format!(
                 "A cutover to {target} has paused its writes. If it no longer runs, end the pause with: {command}"
             );
-            found.push(Finding::new(Status::Ok, Cause::Paused, text));
+            found.push(Finding::new(Status::Ok, Cause::Paused, text).about(Origin::Cutover(command)));
         }
         Some(Role::Standby(source)) => found.push(match Lag::of_standby(state, database, now_ms) {
             Some(lag) => lag.finding(format!("It is a standby of {source}, with a lag of {} s", lag.lag_s), ""),
@@ -92,7 +93,8 @@ pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<F
                 let text = format!("It is a standby of {source}, and no pass has finished");
                 match database.properties.get(STANDBY_SINCE).and_then(|since| Lag::new(since, [], now_ms)) {
                     Some(waited) => waited.finding(text, ""),
-                    None => Finding::new(Status::Ok, Cause::Paused, format!("{text}; run cofferctl migrate --follow")),
+                    None => Finding::new(Status::Ok, Cause::Paused, format!("{text}; run cofferctl migrate --follow"))
+                        .about(Origin::Standby),
                 }
             }
         }),
@@ -145,7 +147,7 @@ fn differences(state: &State, database: &Database) -> Option<Finding> {
         first.name,
         database.name
     );
-    Some(Finding::new(Status::Warning, Cause::Failing, text))
+    Some(Finding::warning(Cause::Failing, Origin::Standby, text))
 }
 
 #[cfg(test)]

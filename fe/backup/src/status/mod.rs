@@ -1,6 +1,7 @@
 //! What SHOW statements and metrics report about running jobs and finished backups.
 
 pub mod archive;
+mod backups;
 pub mod cause;
 mod clock;
 pub mod copies;
@@ -15,7 +16,9 @@ mod locks;
 mod lost;
 pub mod migration;
 mod newest;
+mod origin;
 pub mod pace;
+pub mod problems;
 pub mod runs;
 mod set_aside;
 pub(crate) mod unreadable;

@@ -7,6 +7,7 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_repo::verdict::DamageKind;
 use coffer_repo::view::{KnownDamage, OnRecord};
 use coffer_repo::{Listed, SnapshotId, SnapshotStatus};
 use coffer_store::requests::Activity;
@@ -19,6 +20,39 @@ use std::time::Duration;
 /// A repository is reported as unreadable after this time plus [`PER_LABEL`] for each label.
 const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(5);
 const PER_LABEL: Duration = Duration::from_millis(20);
+/// The most damaged snapshots of a repository that are looked up, so that a problem can name them.
+pub(super) const MAX_NAMED_SNAPSHOTS: usize = 20;
+
+/// For each repository, its newest damaged snapshots.
+pub(super) type DamagedSnapshots = BTreeMap<RepositoryId, Vec<DamagedSnapshot>>;
+
+#[derive(Debug, Clone)]
+pub(super) struct DamagedSnapshot {
+    pub(super) label: String,
+    /// `None` for a global snapshot, and if the info is unreadable.
+    pub(super) database: Option<String>,
+    pub(super) problem: String,
+    pub(super) kind: DamageKind,
+}
+
+impl DamagedSnapshot {
+    /// `None` unless the snapshot is known to be damaged.
+    fn of(listed: &Listed) -> Option<DamagedSnapshot> {
+        let verdict = listed.verdict().ok()?;
+        let (damage, label) = (verdict.damage()?, listed.entry.label.clone());
+        let database = listed.summary.as_ref().map(|summary| summary.database.clone()).filter(|name| !name.is_empty());
+        Some(DamagedSnapshot { label, database, problem: damage.problem.clone(), kind: damage.kind })
+    }
+
+    /// Whether the damage is, or may be, in a pack.
+    pub(super) fn may_be_repaired(&self) -> bool {
+        matches!(self.kind, DamageKind::RecordedPack | DamageKind::Remembered)
+    }
+
+    pub(super) fn has_wrong_rows(&self) -> bool {
+        self.kind == DamageKind::WrongRows
+    }
+}
 
 /// Who asks for a backup's state.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,6 +67,32 @@ pub(super) enum Caller {
 pub(super) struct Records(Mutex<BTreeMap<RepositoryId, (coffer_repo::Repository, OnRecord)>>);
 
 impl Records {
+    /// Looks up the snapshots that are on record as damaged, that jobs have found damaged, or that are among the `newest`
+    /// backups and damaged. Makes no request for a repository without any. One that does not answer gets no names.
+    pub(super) async fn name_damaged(&self, state: &State, newest: &BTreeMap<DbId, Newest>) -> DamagedSnapshots {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let name = |(id, (open, on_record)): (RepositoryId, (coffer_repo::Repository, OnRecord))| {
+            let listed =
+                newest.values().filter(|one| one.backup.repository == id).filter_map(|one| one.listed.as_ref().ok());
+            let remembered =
+                state.unrecorded_damage.get(&id).into_iter().flatten().flat_map(|one| one.labels.iter().cloned());
+            let labels =
+                listed.filter_map(DamagedSnapshot::of).map(|one| one.label).chain(on_record.labels()).chain(remembered);
+            let mut seen = BTreeSet::new();
+            let labels = Vec::from_iter(labels.filter(|label| seen.insert(label.clone())).take(MAX_NAMED_SNAPSHOTS));
+            async move {
+                let mut listed = match labels.is_empty() {
+                    true => Vec::new(),
+                    false => in_time(REPOSITORY_TIMEOUT, open.summaries(labels)).await.unwrap_or_default(),
+                };
+                listed.sort_by(|one, other| other.entry.timestamp.cmp(&one.entry.timestamp));
+                (id, Vec::from_iter(listed.iter().filter_map(DamagedSnapshot::of)))
+            }
+            .boxed()
+        };
+        join_all(Vec::from_iter(all.into_iter().map(name))).await.into_iter().collect()
+    }
+
     /// For each repository whose recorded damage is still there, some of it, or why that is unknown.
     pub(super) async fn confirm(self) -> BTreeMap<RepositoryId, Result<KnownDamage>> {
         let confirm = |(id, (open, on_record)): (RepositoryId, (coffer_repo::Repository, OnRecord))| {

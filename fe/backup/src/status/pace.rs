@@ -1,7 +1,8 @@
 //! How long running jobs and slow verifications will take. Pure.
 
 use super::cause::Cause;
-use super::finding::{Finding, Status};
+use super::finding::Finding;
+use super::origin::Origin;
 use crate::durations::about;
 use coffer_fe_meta::catalog::schedule::{Schedule, VERIFY_EVERY};
 use coffer_fe_meta::duration::duration_ms;
@@ -59,7 +60,7 @@ pub(super) fn slow_passes<'a>(state: &'a State, schedule: &'a Schedule) -> impl 
                 repository.name,
                 about(slow.pass_ms)
             );
-            Finding::new(Status::Warning, Cause::Slow, text)
+            Finding::warning(Cause::Slow, Origin::SlowPass(schedule.id.clone(), slow.pass_ms), text)
         })
     })
 }

@@ -68,7 +68,7 @@ pub fn of(health: &Health) -> (Verdict, &'static str) {
         .unwrap_or((if health.status() == Status::Empty { Verdict::Empty } else { Verdict::Safe }, ""))
 }
 
-fn of_cause(cause: Cause) -> (Verdict, &'static str) {
+pub(super) fn of_cause(cause: Cause) -> (Verdict, &'static str) {
     use Verdict::{AtRisk, Check};
     match cause {
         Cause::Unavailable => (AtRisk, "bring back the backend or its disk, or see EXPLAIN RESTORE LOST TABLETS"),

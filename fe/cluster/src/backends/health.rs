@@ -1,7 +1,7 @@
 //! Repository health checks. Each repository is opened periodically, by the same path that statements use.
 //!
 //! All are checked when the list of repositories changes, when a backend or broker goes up or down, and every
-//! `repository_check_s`. SHOW REPOSITORIES and the job planners read the results; nothing waits for a check.
+//! `repository_check_s`. SHOW REPOSITORIES and the job planners read the results without waiting for a check.
 
 use super::Backends;
 use coffer_fe_meta::catalog::cluster::Repository;
@@ -12,7 +12,7 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result, retry};
 use coffer_store::LocalAccess;
 use coffer_store::requests::Activity;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,7 +25,8 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 /// The repositories that failed their last check.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    faults: Mutex<BTreeMap<RepositoryId, Fault>>,
+    /// The time and the error of that check.
+    faults: Mutex<BTreeMap<RepositoryId, (u64, Error)>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,28 +36,41 @@ pub struct Fault {
 }
 
 impl Health {
-    fn faults(&self) -> MutexGuard<'_, BTreeMap<RepositoryId, Fault>> {
+    fn faults(&self) -> MutexGuard<'_, BTreeMap<RepositoryId, (u64, Error)>> {
         // Poisoning is harmless: nothing panics under the lock.
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn fault(&self, repository: RepositoryId) -> Option<Fault> {
-        self.faults().get(&repository).cloned()
+        self.faults()
+            .get(&repository)
+            .map(|(at_ms, error)| Fault { at_ms: *at_ms, message: error.message().to_owned() })
     }
 
     pub(super) fn found(&self, repository: RepositoryId, outcome: Result<()>, now_ms: u64) {
         let mut faults = self.faults();
         match outcome {
             Ok(()) => drop(faults.remove(&repository)),
-            Err(error) => {
-                let message = error.message().to_owned();
-                faults.insert(repository, Fault { at_ms: now_ms, message });
-            }
+            Err(error) => drop(faults.insert(repository, (now_ms, error))),
         }
     }
 
     fn keep(&self, repositories: &[Repository]) {
         self.faults().retain(|id, _| repositories.iter().any(|repository| repository.id == *id));
+    }
+}
+
+impl Backends {
+    /// Like [`Backends::repository_fault`], with the error's kind.
+    pub fn repository_error(&self, repository: RepositoryId) -> Option<Error> {
+        self.hub.health.faults().get(&repository).map(|(_, error)| error.clone())
+    }
+
+    /// Checks these repositories now. A check that is dropped leaves the earlier result.
+    pub async fn check_repositories(&self, meta: &Meta, repositories: &[Repository]) {
+        let checks =
+            Vec::from_iter(repositories.iter().map(|repository| check_repository(meta, self, repository).boxed()));
+        stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS).count().await;
     }
 }
 
@@ -68,8 +82,7 @@ pub(super) async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
         changes.borrow_and_update();
         let known: Vec<Repository> = meta.view(|state| state.repositories.values().cloned().collect());
         backends.hub.health.keep(&known);
-        let round = stream::iter(&known)
-            .for_each_concurrent(MAX_CONCURRENT_CHECKS, |repository| check_repository(&meta, &backends, repository));
+        let round = backends.check_repositories(&meta, &known);
         tokio::select! {
             () = round => (),
             () = shutdown.begun() => return,

@@ -335,20 +335,13 @@ async fn ten_thousand_snapshots_are_listed_once_and_shown_page_by_page() {
 async fn the_verdict_is_yes_only_if_nothing_is_stalled_failing_or_behind() {
     for (statement, columns, row, verdict) in [
         ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "CURRENT"], "Yes. Every"),
-        ("SHOW PROC '/standbys'", ["DbName", "Status"], ["d", "BEHIND"], "Standbys that are behind: d"),
         ("SHOW PROC '/protection'", ["Verdict", "Cause"], ["AT_RISK", "STALLED,INCOMPLETE"], "No. At risk: 1 of 1"),
         ("SHOW PROC '/protection'", ["Verdict", "Cause"], ["CHECK", "CANCELLED"], "Check 1 of 1"),
         ("SHOW PROC '/protection'", ["Verdict", "Cause"], ["", ""], "Check 1 of 1"),
-        ("SHOW PROC '/jobs/list", ["Kind", "Activity"], ["RESTORE", "STALLED"], "No. Something is stalled"),
-        ("SHOW BACKUP SCHEDULES", ["State", "LastError"], ["ACTIVE", "retention: denied"], "No. Something is stalled"),
-        ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "Repositories with an error: r"),
-        ("SHOW BACKENDS", ["Host", "Alive"], ["b", "false"], "Backends that are down: b"),
-        ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "FAILING"], "Notifications that do not arrive: n"),
         // These have the levels of `cofferctl status`.
-        ("SHOW REPOSITORIES", ["RepoName", "ErrMsg"], ["r", "refused"], "No. Something"),
-        ("SHOW BACKENDS", ["Host", "Alive"], ["b", "false"], "No. Something"),
-        ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "FAILING"], "No. Something"),
-        ("SHOW NOTIFICATIONS", ["Name", "State"], ["n", "OVERFLOWED"], "Something needs attention"),
+        ("SHOW PROC '/problems'", ["Severity", "Kind"], ["PROBLEM", "JOB"], "No. Something is stalled"),
+        ("SHOW PROC '/problems'", ["Severity", "Kind"], ["WARNING", "STANDBY"], "Something needs attention"),
+        ("SHOW PROC '/problems'", ["Subject", "Steps"], ["schedule s", "RUN <it>;"], "<pre>RUN &lt;it&gt;;</pre>"),
     ] {
         let browser = Browser::logged_in("root").await;
         browser.cluster.answer("SHOW PROC '/protection'", ["DbName", "Verdict"], vec![["d", "SAFE"]]);

@@ -60,7 +60,9 @@ fn create(state: &mut State, mut hook: Notification) -> Result<()> {
     for (db, problems) in state.notifications.reported.iter() {
         let Some(database) = state.databases.get(db) else { continue };
         let now_ms = hook.created_ms;
-        problem_events(&database.name, problems, &Problems::new(), now_ms).iter().for_each(|event| hook.offer(event));
+        problem_events(state, &database.name, problems, &Problems::new(), now_ms)
+            .iter()
+            .for_each(|event| hook.offer(event));
     }
     state.notifications.hooks.insert(hook.id.clone(), hook);
     Ok(())
@@ -79,7 +81,7 @@ fn report(state: &mut State, db: DbId, problems: &Problems, now_ms: u64) {
     let before = state.notifications.reported.remove(&db).unwrap_or_default();
     let database = state.databases.get(&db).filter(|_| !state.notifications.is_empty());
     let Some(name) = database.map(|database| database.name.clone()) else { return };
-    problem_events(&name, problems, &before, now_ms).iter().for_each(|event| publish(state, event));
+    problem_events(state, &name, problems, &before, now_ms).iter().for_each(|event| publish(state, event));
     if !problems.is_empty() {
         state.notifications.reported.insert(db, problems.clone());
     } else if !before.is_empty() {
@@ -89,10 +91,16 @@ fn report(state: &mut State, db: DbId, problems: &Problems, now_ms: u64) {
 }
 
 /// The events for the problems that are not in `before`. A failure gets none here, because its job announced it.
-fn problem_events(database: &str, problems: &Problems, before: &Problems, now_ms: u64) -> Vec<Event> {
+fn problem_events(state: &State, database: &str, problems: &Problems, before: &Problems, now_ms: u64) -> Vec<Event> {
     let new = problems.iter().filter(|(kind, _)| **kind != EventKind::Failed && !before.contains_key(kind));
     let event = |(kind, detail): (&EventKind, &String)| {
-        let text = format!("Backups of database {database} are {}: {detail}", kind.name());
+        let text = match kind {
+            // This event also stands for unreadable tablets, missing rows and missing locks.
+            EventKind::Damaged if state.rules >= feature_version::COMPARISONS => {
+                format!("Database {database} is at risk: {detail}")
+            }
+            _ => format!("Backups of database {database} are {}: {detail}", kind.name()),
+        };
         Event::new(*kind, now_ms, &text, of_database(database))
     };
     new.map(event).collect()

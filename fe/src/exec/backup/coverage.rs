@@ -10,7 +10,7 @@ use coffer_fe_backup::schedule::timing;
 use coffer_fe_backup::status::cause::Cause;
 use coffer_fe_backup::status::coverage::{self, Health, Status};
 use coffer_fe_backup::status::verdict::Verdict;
-use coffer_fe_backup::status::{copies, drills, unsaved, verdict};
+use coffer_fe_backup::status::{copies, drills, runs, unsaved, verdict};
 use coffer_fe_meta::catalog::copy::COPY_TO;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
@@ -26,6 +26,8 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(25);
 /// How long it waits for a listing that is known to take longer than that, if it has a recent one.
 const SHORT_PATIENCE: Duration = Duration::from_millis(700);
+/// How long it waits for a new check of a repository that has failed.
+const RECHECK_PATIENCE: Duration = Duration::from_secs(2);
 const NOT_READ: &str = "Its newest backup has not been read yet, because the repositories answer slowly";
 const NOT_READ_ADVICE: &str =
     "ask again, because the leader goes on reading; SHOW PROC \"/protection\" waits for the answer";
@@ -66,7 +68,7 @@ const COLUMNS: [&str; 31] = [
 
 /// Whether the newest backups were looked up recently enough to vouch for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lookups {
+pub(super) enum Lookups {
     Current,
     /// The lookups that were due have not ended, so the health rests on older ones or on none.
     Pending,
@@ -106,7 +108,7 @@ pub(in crate::exec) async fn status(context: &Context, session: &Session) -> Res
         let added = [
             check_age.clone(),
             window.and_then(|one| time(one.oldest_ms)),
-            cell("ArchiveRepository").and(window).and_then(|one| time(one.continuous_ms?)),
+            cell("ArchiveRepository").and(window).and_then(|one| time(one.continuous_ms?.next_multiple_of(1_000))),
             listing.map(|one| one.read_at.elapsed().as_secs().to_string()),
             listing.and_then(|one| Some(one.by_database.as_ref().err()?.to_string())),
         ];
@@ -115,9 +117,30 @@ pub(in crate::exec) async fn status(context: &Context, session: &Session) -> Res
     Ok(Answer::Rows(set))
 }
 
+/// Checks the repositories that have failed their last check, a schedule or a job, which is otherwise done once a minute. An
+/// operator who has just mounted one again would else still be told to mount it.
+async fn recheck_suspects(context: &Context, state: &State) {
+    let failing = state.schedules.values().filter(|one| runs::has_problem(state, one)).map(|one| one.spec.repository);
+    let stalled = state
+        .job_conditions
+        .keys()
+        .filter_map(|job| state.job_summary(*job))
+        .filter(|job| job.is_active && job.stall.is_some());
+    let failing = BTreeSet::from_iter(failing.chain(stalled.flat_map(|job| job.repositories())));
+    let is_suspect = |id| failing.contains(&id) || context.backends.repository_fault(id).is_some();
+    let suspects = Vec::from_iter(state.repositories.values().filter(|one| is_suspect(one.id)).cloned());
+    if tokio::time::timeout(RECHECK_PATIENCE, context.backends.check_repositories(&context.meta, &suspects))
+        .await
+        .is_err()
+    {
+        tracing::debug!("reporting the last check of a repository that does not answer");
+    }
+}
+
 /// Waits up to [`PATIENCE`] for the lookups that are due. After that they continue for the next caller.
-async fn health_in_time(context: &Context, state: &State) -> (BTreeMap<DbId, Health>, Lookups) {
+pub(super) async fn health_in_time(context: &Context, state: &State) -> (BTreeMap<DbId, Health>, Lookups) {
     let (monitor, backup) = (context.jobs.monitor(), &context.backup());
+    recheck_suspects(context, state).boxed().await;
     if let Ok(health) = tokio::time::timeout(PATIENCE, monitor.current_within(backup, state, Duration::MAX)).await {
         return (health, Lookups::Current);
     }

@@ -3,6 +3,7 @@
 
 pub(in crate::exec) mod coverage;
 mod explain;
+pub(in crate::exec) mod problems;
 mod prune_report;
 pub(in crate::exec) mod show;
 mod snapshots;

@@ -16,7 +16,7 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// Entries of the root directory.
-const ROOT_ENTRIES: [&str; 19] = [
+const ROOT_ENTRIES: [&str; 20] = [
     "attachments",
     "backends",
     "brokers",
@@ -29,6 +29,7 @@ const ROOT_ENTRIES: [&str; 19] = [
     "jobs",
     "links",
     "metadata_export",
+    "problems",
     "protection",
     "recovery",
     "recycle_bin",

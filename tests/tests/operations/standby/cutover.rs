@@ -106,6 +106,9 @@ async fn a_killed_cutover_is_finished_by_the_next_run() -> Outcome {
             let is_reported =
                 health.get("Verdict") == "AT_RISK" && health.get("Detail").contains("--repository r --database shop");
             assert_eq!(is_reported, in_pause, "{health:?}");
+            let problems = pair.source.sql().query("SHOW PROC '/problems'").await?;
+            let step = problems.iter().find(|row| row.get("Kind") == "CUTOVER").map(|row| row.get("Steps"));
+            assert_eq!(step.map(|step| step.ends_with("--repository r --database shop")), in_pause.then_some(true));
             assert!(definition(&pair.target).await?.contains("\"standby\" = \"true\""));
             std::fs::remove_file(hold)?;
             cluster.sql().job_finished(&format!("SHOW {kind} FROM shop")).await?;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::simulation::World;
+use coffer_fe_meta::catalog::job::BackupState;
 use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Timing};
 use coffer_repo::{SnapshotEntry, SnapshotStatus};
 

@@ -16,10 +16,12 @@ use coffer_stdx::Result;
 use maud::{Markup, html};
 use std::collections::HashMap;
 use std::sync::Arc;
-use verdict::{CHECKS, Database, Finding, STANDBYS};
+use verdict::Database;
 
 const MAX_JOBS: usize = 10;
 const PROTECTION: &str = "SHOW PROC '/protection'";
+const PROBLEMS: &str = "SHOW PROC '/problems'";
+const STANDBYS: &str = "SHOW PROC '/standbys'";
 
 pub(crate) async fn page(visit: Visit) -> Response {
     let page = Page { section: Section::Overview, title: "Is my data safe?", refresh: Some(10) };
@@ -38,7 +40,11 @@ pub(crate) async fn page(visit: Visit) -> Response {
 }
 
 /// Runs the statements side by side. Only a large cluster's page may show a recent result instead of waiting.
-async fn read_all(visit: &Visit, statements: &[&str], is_large: bool) -> Result<Option<Vec<Result<Arc<Table>>>>> {
+async fn read_all<const N: usize>(
+    visit: &Visit,
+    statements: [&str; N],
+    is_large: bool,
+) -> Result<Option<[Result<Arc<Table>>; N]>> {
     let start = |sql: &&str| {
         if is_large { visit.start_again(sql) } else { Ok(Read::start(&visit.console.cluster, &visit.who, sql)) }
     };
@@ -46,21 +52,20 @@ async fn read_all(visit: &Visit, statements: &[&str], is_large: bool) -> Result<
     for mut read in statements.iter().map(start).collect::<Result<Vec<_>>>()? {
         results.push(if is_large { visit.wait_or_recent(read).await } else { Some(read.result().await) });
     }
-    Ok(results.into_iter().collect())
+    Ok(results.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.try_into().ok()))
 }
 
 async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     let unfinished = sql::job_list(&[("activity", UNFINISHED), ("limit", &(MAX_JOBS + 1).to_string())])?;
-    let mut statements =
-        Vec::from_iter([PROTECTION, &unfinished].into_iter().chain(CHECKS.iter().map(|check| check.statement)));
-    statements.dedup();
-    let Some(results) = read_all(visit, &statements, is_large).await? else { return Ok(None) };
-    let results: HashMap<&str, Result<Arc<Table>>> = statements.into_iter().zip(results).collect();
-    // A failed statement leaves its table empty, and is reported as a finding below. If jobs cannot be listed, the check
-    // for stalled jobs fails too and reports it.
-    let or_empty = |sql: &str| results[sql].clone().unwrap_or_default();
-    let (protection, jobs, standbys) = (results[PROTECTION].clone()?, or_empty(&unfinished), or_empty(STANDBYS));
-    let findings: Vec<Finding> = CHECKS.iter().filter_map(|check| check.finding(&results[check.statement])).collect();
+    let Some([protection, jobs, standbys]) = read_all(visit, [PROTECTION, &unfinished, STANDBYS], is_large).await?
+    else {
+        return Ok(None);
+    };
+    // Stalled jobs and late standbys are among the problems, so these two tables may stay empty.
+    let (protection, jobs, standbys) = (protection?, jobs.unwrap_or_default(), standbys.unwrap_or_default());
+    // The problems come second, so that they rest on what the first statement has just read.
+    let Some([problems]) = read_all(visit, [PROBLEMS], is_large).await? else { return Ok(None) };
+    let has_problems = !problems.as_ref().is_ok_and(|table| table.is_empty());
     let database = |row| Database { row, tone: protection::tone(row) };
     let mut all: Vec<Database<'_>> = protection.rows().map(database).collect();
     all.sort_by_key(|one| (!protection::is_unreadable(one.row), one.tone != Tone::Bad));
@@ -75,7 +80,7 @@ async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     }));
     let [loss, copy, restore] = protection::QUESTIONS;
     Ok(Some(html! {
-        @if !all.is_empty() || !findings.is_empty() { (verdict::render(&all, &findings)) }
+        @if !all.is_empty() || has_problems { (verdict::render(&all, &problems)) }
         @if !jobs.is_empty() {
             h2 { "Jobs" }
             (layout::table(["Job", "State", "Progress"], jobs.rows().take(MAX_JOBS).map(|row| job_cells(Job(row)))))

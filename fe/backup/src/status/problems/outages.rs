@@ -1,0 +1,67 @@
+//! What the leader has observed outside the metadata: nodes that are down, bad disks, and repositories that fail or have damage.
+
+use crate::context::Context;
+use crate::status::newest::DamagedSnapshots;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::text::size;
+use coffer_proto::ids::RepositoryId;
+use coffer_stdx::Error;
+use std::collections::BTreeMap;
+
+/// A disk counts as full from this percentage on.
+const FULL_PERCENT: u128 = 92;
+
+/// A node's address, and what is wrong there.
+pub(super) type NodeFault = (String, String);
+
+#[derive(Debug, Default)]
+pub(in crate::status) struct Outages {
+    pub(super) down_backends: Vec<NodeFault>,
+    /// The backends that run, but that the leader cannot reach.
+    pub(super) cut_off_backends: Vec<NodeFault>,
+    pub(super) failed_disks: Vec<NodeFault>,
+    pub(super) full_disks: Vec<NodeFault>,
+    /// By the name of their group.
+    pub(super) down_brokers: BTreeMap<String, Vec<NodeFault>>,
+    /// The repositories that failed their last check.
+    pub(super) repositories: BTreeMap<RepositoryId, Error>,
+    pub(super) damaged: DamagedSnapshots,
+}
+
+impl Outages {
+    pub(in crate::status) fn observe(context: &Context, state: &State, damaged: DamagedSnapshots) -> Outages {
+        let (mut found, backends) = (Outages { damaged, ..Outages::default() }, &context.backends);
+        for backend in state.backends.values() {
+            let (address, status) = (backend.address(), backends.status(backend.id).unwrap_or_default());
+            if !status.alive {
+                let is_running = backends.running_behind_bad_link(backend).is_some();
+                let list = if is_running { &mut found.cut_off_backends } else { &mut found.down_backends };
+                list.push((address, status.error));
+                continue;
+            }
+            for disk in &status.disks {
+                let used = u128::from(disk.total_bytes.saturating_sub(disk.available_bytes));
+                let percent = used * 100 / u128::from(disk.total_bytes.max(1));
+                if !disk.usable {
+                    found.failed_disks.push((address.clone(), disk.fault.clone()));
+                } else if percent >= FULL_PERCENT {
+                    let (path, free) = (&disk.path, size(disk.available_bytes));
+                    let text = format!("The disk of {path} is {percent}% full, with {free} free");
+                    found.full_disks.push((address.clone(), text));
+                }
+            }
+        }
+        for (name, group) in &state.brokers {
+            for address in &group.addresses {
+                let status = backends.broker_status(name, address).unwrap_or_default();
+                if !status.alive {
+                    found.down_brokers.entry(name.clone()).or_default().push((address.clone(), status.error));
+                }
+            }
+        }
+        found
+            .repositories
+            .extend(state.repositories.keys().filter_map(|id| Some((*id, backends.repository_error(*id)?))));
+        found
+    }
+}
