@@ -209,6 +209,9 @@ pub(crate) struct DownArgs {
     /// Remove data, logs, configuration and local repositories.
     #[arg(long)]
     pub(crate) purge: bool,
+    /// Say what --purge would remove; stop and change nothing.
+    #[arg(long, requires = "purge")]
+    pub(crate) dry_run: bool,
     /// Seconds to wait for a clean stop before killing.
     #[arg(long, default_value_t = 20)]
     pub(crate) timeout: u64,

@@ -81,7 +81,8 @@ pub fn run_to_exit(command: impl Future<Output = Result<ExitCode>>) -> ExitCode 
 }
 
 /// Runs the hidden command that `coffer-bench` was started with, if any: `__run -- PROGRAM...` starts a process of a local
-/// cluster, and `__completion SHELL` prints cofferctl's completions with `bench` as the definition of that subcommand.
+/// cluster, `__completion SHELL` prints cofferctl's completions, and `__man DIR` writes its man pages. `bench` is the
+/// definition of that subcommand.
 pub fn run_internal_command(bench: fn() -> clap::Command) -> Option<ExitCode> {
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     match &arguments[..] {
@@ -91,6 +92,9 @@ pub fn run_internal_command(bench: fn() -> clap::Command) -> Option<ExitCode> {
         [command, shell] if command == "__completion" => {
             screen::line(&completion::script(ValueEnum::from_str(shell, false).ok()?, Some(bench())));
             Some(ExitCode::SUCCESS)
+        }
+        [command, dir] if command == "__man" => {
+            Some(report(completion::write_man_pages(dir.as_ref(), bench()).map(|()| ExitCode::SUCCESS)))
         }
         _ => None,
     }

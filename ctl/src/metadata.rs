@@ -3,7 +3,7 @@
 //! The file gets its name only after it is synced and has been read back. Older exports are deleted after that, and last the
 //! cluster records the export. A crash leaves at most a temporary file, which a later run with `--keep` deletes.
 
-use crate::cli::MetadataExportArgs;
+use crate::cli::{MetadataExportArgs, Output};
 use crate::repository::size;
 use crate::screen;
 use crate::sql::{Login, Session, is_unknown_proc_path};
@@ -46,7 +46,10 @@ pub(crate) async fn export(args: &MetadataExportArgs) -> Result<()> {
     let bytes = download(login, file.as_file_mut()).await.context(|| format!("export to {shown}"))?;
     file.persist_noclobber(&path).map_err(|failed| failed.error).context(|| format!("create {shown}"))?;
     fsx::sync_dir(dir)?;
-    screen::line(&format!("exported the metadata to {shown} ({})", size(bytes)));
+    screen::line(&match args.output {
+        Output::Text => format!("exported the metadata to {shown} ({})", size(bytes)),
+        Output::Json => format!("{:#}", serde_json::json!({ "path": shown.to_string(), "bytes": bytes })),
+    });
     if let Some(keep) = args.keep {
         expire(dir, &series, &name, keep.into()).context(|| format!("delete older exports in {}", dir.display()))?;
     }

@@ -33,7 +33,7 @@ pub(crate) fn make(path: &Path) -> Result<()> {
     let mut random = [0_u8; BYTES];
     let read = std::fs::File::open("/dev/urandom").and_then(|mut source| source.read_exact(&mut random));
     read.context(|| "read random bytes from /dev/urandom")?;
-    let text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let text: String = random.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect();
     let mut file = create_private_file(path)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.context(|| format!("write {shown}"))
@@ -64,7 +64,7 @@ mod tests {
         assert_ne!(std::fs::read(&one).unwrap(), std::fs::read(&other).unwrap());
         assert_eq!(std::fs::metadata(&one).unwrap().permissions().mode() & 0o777, 0o600);
         let text = std::fs::read_to_string(&one).unwrap();
-        let hexadecimal = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let hexadecimal = text.len() == 65 && text.trim_end_matches('\n').bytes().all(|byte| byte.is_ascii_hexdigit());
         assert!(hexadecimal, "it is good as a line of a frontend's metadata.key, too");
         assert_eq!(coffer_proto::secret::metrics_token_of(&one).unwrap().len(), 64);
         assert!(make(&one).unwrap_err().message().contains("left as it is"));

@@ -64,6 +64,8 @@ impl Login {
             .user(Some(self.user.clone()))
             .pass(Some(self.password.clone()))
             .prefer_socket(false)
+            // Doris and StarRocks ask LDAP accounts for the password itself, which only TLS may carry.
+            .enable_cleartext_plugin(self.ca.is_some())
             .tcp_keepalive(Some(KEEPALIVE_AFTER))
             .ssl_opts(self.ca.as_ref().map(only))
             .max_allowed_packet(Some(64 << 20))
@@ -160,17 +162,23 @@ pub struct Session {
     verify: Verify,
     /// What error messages call the server.
     peer: &'static str,
+    is_coffer: bool,
 }
 
 impl Session {
     /// Creates a session, which connects on its first statement.
     pub fn new(login: Login) -> Session {
+        Session { is_coffer: true, ..Session::of_other_frontend(login) }
+    }
+
+    /// A session with a frontend of Doris or StarRocks.
+    pub(crate) fn of_other_frontend(login: Login) -> Session {
         Session { peer: "frontend", ..Session::of_server(login, Verify::Identity, Vec::new()) }
     }
 
     /// A session with any MySQL-compatible server, which runs `setup` whenever it connects.
     pub(crate) fn of_server(login: Login, verify: Verify, setup: Vec<String>) -> Session {
-        Session { login, setup, conn: None, verify, peer: "server" }
+        Session { login, setup, conn: None, verify, peer: "server", is_coffer: false }
     }
 
     /// Run a query whose rows are read one at a time. The connection closes with the stream.
@@ -247,13 +255,27 @@ impl Session {
 
     async fn connect_to(&self, address: &str) -> Result<Conn> {
         let peer = self.peer;
-        let connecting =
-            tokio::time::timeout(CONNECT_TIMEOUT, Conn::new(self.login.opts(address, &self.setup, self.verify)?));
-        match connecting.await {
+        let opts = self.login.opts(address, &self.setup, self.verify)?;
+        let connecting = async {
+            let mut conn = Conn::new(opts).await?;
+            if self.is_coffer {
+                ask_for_all_columns(&mut conn).await?;
+            }
+            Ok(conn)
+        };
+        match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(conn)) => Ok(conn),
             Ok(Err(error)) => Err(classify(&error, format!("connect to the {peer} at {address}: {}", cause(&error)))),
             Err(_) => Err(Error::timeout(format!("the {peer} at {address} does not answer"))),
         }
+    }
+}
+
+/// Overrides the account's default dialect, which may leave columns out. A server that refuses has no dialects.
+async fn ask_for_all_columns(conn: &mut Conn) -> mysql_async::Result<()> {
+    match conn.query_drop("SET show_dialect = DEFAULT").await {
+        Err(mysql_async::Error::Server(_)) => Ok(()),
+        outcome => outcome,
     }
 }
 
@@ -308,8 +330,10 @@ pub(crate) fn is_job_conflict(error: &Error) -> bool {
 
 fn kind_of(error: &mysql_async::Error) -> ErrorKind {
     match error {
-        // The last is StarRocks' number.
-        mysql_async::Error::Server(server) if matches!(server.code, 1044 | 1045 | 1227 | 5203) => ErrorKind::Denied,
+        // After 1227 come the numbers of StarRocks, which depend on its release and on whether it uses Ranger.
+        mysql_async::Error::Server(server) if matches!(server.code, 1044 | 1045 | 1227 | 1252 | 1253 | 5203 | 5204) => {
+            ErrorKind::Denied
+        }
         mysql_async::Error::Server(_) => ErrorKind::Conflict,
         _ => ErrorKind::Unavailable,
     }

@@ -10,7 +10,7 @@
 
 use crate::metrics::Metrics;
 use coffer_fe_meta::error::{Context, Error, Result};
-use coffer_fe_sql::mask::masked_head;
+use coffer_fe_sql::mask::{masked_head, masked_statement};
 use coffer_stdx::time::now_ms;
 use coffer_table::calendar;
 use serde_json::json;
@@ -123,7 +123,8 @@ fn line(record: &Record<'_>, now_ms: u64) -> String {
     if record.kind != "login" {
         fields["connection"] = record.connection.into();
         fields["database"] = record.database.map(name).into();
-        fields["statement"] = masked_head(record.statement, STATEMENT_BYTES).into();
+        let parses = || record.error.is_none() || coffer_fe_sql::parse_to_run(record.statement).is_ok();
+        fields["statement"] = masked_statement(record.statement, STATEMENT_BYTES, parses).into();
         fields["ms"] = (record.took.as_micros() as f64 / 1_000.0).into();
         fields["rows"] = record.rows.into();
     }

@@ -81,6 +81,34 @@ fn quoted(text: &[u8]) -> (Kind, usize) {
     (Kind::Unclosed, text.len())
 }
 
+/// The value of a [`Kind::Quoted`] token. As in MySQL, `\%` and `\_` keep their backslash.
+pub fn unquoted(token: &str) -> String {
+    let (mut letters, mut text) = (token.chars(), String::with_capacity(token.len()));
+    let (quote, _) = (letters.next(), letters.next_back());
+    while let Some(letter) = letters.next() {
+        if letter == '\\' && quote != Some('`') {
+            text.extend(letters.clone().next().filter(|next| matches!(next, '%' | '_')).map(|_| letter));
+            text.extend(letters.next().map(escaped));
+        } else {
+            text.extend(if Some(letter) == quote { letters.next() } else { Some(letter) });
+        }
+    }
+    text
+}
+
+/// The character that `letter` stands for after a backslash.
+fn escaped(letter: char) -> char {
+    match letter {
+        '0' => '\0',
+        'b' => '\u{8}',
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        'Z' => '\u{1a}',
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -58,11 +58,13 @@ async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(ConnectInfo(peer));
         let count = request.headers().len();
-        let answer = (count <= MAX_HEADERS).then(|| routes.call(request));
+        // The parser's buffer can grow to twice its limit before that is noticed.
+        let bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let answer = (count <= MAX_HEADERS && bytes <= MAX_HEAD_BYTES).then(|| routes.call(request));
         async move {
             match answer {
                 Some(answer) => answer.await,
-                None => Ok(too_many_headers(count)),
+                None => Ok(too_many_headers(count, bytes)),
             }
         }
     });
@@ -82,8 +84,11 @@ async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
     }
 }
 
-fn too_many_headers(count: usize) -> Response {
-    let text = format!("the request has {count} headers; send at most {MAX_HEADERS}\n");
+fn too_many_headers(count: usize, bytes: usize) -> Response {
+    let text = match count > MAX_HEADERS {
+        true => format!("the request has {count} headers; send at most {MAX_HEADERS}\n"),
+        false => format!("the request's headers have {bytes} bytes; send at most {MAX_HEAD_BYTES}\n"),
+    };
     (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, [(CONNECTION, "close")], text).into_response()
 }
 

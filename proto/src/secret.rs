@@ -99,7 +99,8 @@ fn read(path: &Path) -> Result<String> {
         return Err(Error::invalid(format!("cluster secret {shown}: more than {MAX_FILE_BYTES} bytes")));
     }
     let text = std::fs::read_to_string(path).map_err(failed)?;
-    checked(text.trim()).map_err(|error| Error::invalid(format!("cluster secret {shown}: {error}")))
+    checked(text.trim_start_matches('\u{feff}').trim())
+        .map_err(|error| Error::invalid(format!("cluster secret {shown}: {error}")))
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> String {

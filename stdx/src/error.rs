@@ -144,6 +144,8 @@ pub enum Reason {
     TransferStalled,
     /// A storage asks its client to slow down.
     Throttled,
+    /// A storage has no property of the name that the message quotes.
+    UnknownProperty,
 }
 
 impl Reason {
@@ -161,6 +163,7 @@ impl Reason {
         Reason::SafeMode,
         Reason::TransferStalled,
         Reason::Throttled,
+        Reason::UnknownProperty,
     ];
 
     /// The stable code used on the wire.
@@ -178,6 +181,7 @@ impl Reason {
             Reason::SafeMode => "SAFE_MODE",
             Reason::TransferStalled => "TRANSFER_STALLED",
             Reason::Throttled => "THROTTLED",
+            Reason::UnknownProperty => "UNKNOWN_PROPERTY",
         }
     }
 

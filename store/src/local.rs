@@ -416,6 +416,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn what_is_written_belongs_to_the_owner_of_the_folder() {
+        use std::os::unix::fs::MetadataExt;
+        let dir = tempfile::tempdir().unwrap();
+        if rustix::process::geteuid().is_root() {
+            std::os::unix::fs::chown(dir.path(), Some(4_711), Some(4_712)).unwrap();
+        }
+        let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap();
+        store.put("a/b/c", body::from_bytes("x"), PutOptions::default()).await.unwrap();
+        let owner = |path: &str| fs::metadata(dir.path().join(path)).map(|found| (found.uid(), found.gid())).unwrap();
+        assert_eq!(["a", "a/b", "a/b/c"].map(owner), [owner(""); 3]);
+    }
+
+    #[tokio::test]
     async fn a_file_in_the_way_of_a_directory_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap();

@@ -103,7 +103,8 @@ fn local(spec: &StorageSpec, path: &str, access: &LocalAccess) -> Result<Arc<dyn
         )));
     }
     if let Some(name) = spec.properties.keys().min() {
-        return Err(Error::invalid(format!("property '{name}' is unknown for location '{}'", spec.location)));
+        let text = format!("property '{name}' is unknown for location '{}'", spec.location);
+        return Err(Error::invalid(text).with_reason(coffer_stdx::error::Reason::UnknownProperty));
     }
     Ok(Arc::new(LocalStore::open(Path::new(path), access)?))
 }

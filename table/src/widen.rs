@@ -23,6 +23,14 @@ impl Schema {
 }
 
 impl ColumnType {
+    /// Whether a value stays in its bucket when its column is widened to `wider`.
+    pub fn hashes_like(self, wider: ColumnType) -> bool {
+        match (self, wider) {
+            (ColumnType::Decimal { scale, .. }, ColumnType::Decimal { scale: new, .. }) => scale == new,
+            _ => self != ColumnType::Date,
+        }
+    }
+
     /// Whether every value of this type is also a value of `to`, with the same ordering.
     pub fn widens_to(self, to: ColumnType) -> bool {
         use ColumnType::{

@@ -68,6 +68,12 @@ impl Builder {
         self
     }
 
+    /// Sets an environment variable for every node.
+    pub fn variable(mut self, name: &'static str, value: impl Into<PathBuf>) -> Builder {
+        self.environment.push((name, value.into()));
+        self
+    }
+
     /// Start the processes; return when all are alive and joined.
     pub async fn start(self) -> anyhow::Result<Cluster> {
         let dir = tempfile::Builder::new().prefix("coffer-test-").tempdir()?;

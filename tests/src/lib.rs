@@ -4,6 +4,7 @@
 //! fault into a [`Node`], and waits for the result with [`eventually`]. The binaries come from `COFFER_BIN_DIR`, or
 //! else from the running test's target directory (run `cargo programs` first, as `tests/run` does).
 
+pub mod advice;
 pub mod cluster;
 pub mod data;
 pub mod disk;

@@ -22,6 +22,8 @@ use tonic::{Request, Response, Status};
 
 /// Larger batches are split between rows.
 const BATCH_BYTES: usize = 4 << 20;
+/// The most conditions of deletions that are reported for one copy.
+const MAX_CONDITIONS: usize = 20;
 
 pub(crate) struct SetAsideService(pub(crate) Arc<TabletStore>);
 
@@ -58,8 +60,13 @@ fn describe(meta: &TabletMeta, folder: u64) -> v1::SetAsideCopy {
 /// The last version that may have deleted rows.
 fn last_delete(meta: &TabletMeta) -> u64 {
     let deletes = meta.deletes.iter().filter(|delete| !tombstone::is_marker(delete)).map(|delete| delete.version);
+    deletes.fold(last_deleting_load(meta), u64::max)
+}
+
+/// The last version that may have deleted rows without leaving a condition.
+fn last_deleting_load(meta: &TabletMeta) -> u64 {
     let loads = meta.rowsets.iter().filter(|rowset| rowset.emptied || rowset.files.iter().any(tombstone::is_in_file));
-    deletes.chain(loads.map(|rowset| rowset.to)).fold(FIRST_VERSION, u64::max)
+    loads.map(|rowset| rowset.to).fold(FIRST_VERSION, u64::max)
 }
 
 /// The wanted rowsets of a copy, whose files have been verified.
@@ -100,6 +107,15 @@ fn inspect(store: &TabletStore, wanted: &v1::ReadSetAside) -> Result<v1::SetAsid
     let (Selection { meta, is_whole, .. }, mut contents) = (select(store, wanted)?, v1::SetAsideContents::default());
     contents.schema = serde_json::to_string(&meta.schema).map_err(|error| Error::bug(format!("schema: {error}")))?;
     (contents.is_whole, contents.has_deletes) = (is_whole, last_delete(&meta) > wanted.after_version);
+    let deletes = meta.deletes.iter().filter(|one| !tombstone::is_marker(one) && one.version > wanted.after_version);
+    let predicates = Vec::from_iter(deletes.map(|one| &one.predicate));
+    for predicate in predicates.iter().take(MAX_CONDITIONS) {
+        let json = serde_json::to_string(predicate).map_err(|error| Error::bug(format!("condition: {error}")))?;
+        contents.delete_conditions.push(json);
+    }
+    contents.names_all_deletes =
+        predicates.len() <= MAX_CONDITIONS && last_deleting_load(&meta) <= wanted.after_version;
+    contents.partition_id = meta.partition_id;
     Ok(contents)
 }
 

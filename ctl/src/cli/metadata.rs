@@ -1,5 +1,6 @@
 //! The options of `metadata`.
 
+use super::Output;
 use super::login::ClusterArgs;
 use clap::{ArgGroup, Args, Subcommand};
 use std::path::PathBuf;
@@ -32,4 +33,7 @@ pub(crate) struct MetadataExportArgs {
     /// Then delete all but this cluster's newest N exports in --dir. Those from before a metadata recovery stay.
     #[arg(long, value_name = "N", conflicts_with = "to", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) keep: Option<u16>,
+    /// Output format.
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    pub(crate) output: Output,
 }

@@ -108,6 +108,13 @@ async fn stop(args: &StopArgs) -> Result<()> {
 async fn down(args: &DownArgs) -> Result<()> {
     let home = Home::new(&args.dir)?;
     let state = home.load()?;
+    if args.dry_run {
+        let dir = home.dir().display();
+        screen::line(&format!(
+            "would stop the cluster in {dir}, and remove its data, logs, configuration and local repositories"
+        ));
+        return Ok(());
+    }
     let _lock = home.lock()?;
     halt(&state, Duration::from_secs(args.timeout)).await?;
     if !args.purge {

@@ -111,6 +111,8 @@ pub(crate) fn worst(findings: &[Finding]) -> Level {
 pub(crate) fn text(findings: &[Finding], colours: bool) -> String {
     let mut sorted: Vec<&Finding> = findings.iter().collect();
     sorted.sort_by_key(|finding| (finding.level, finding.misses_rows));
+    // A name or location could otherwise control the terminal.
+    let shown = |text: &str| text.replace(|letter: char| letter.is_control() && letter != '\n', " ");
     let mut lines = Vec::new();
     for finding in sorted {
         let (word, colour) = match finding.level {
@@ -119,11 +121,11 @@ pub(crate) fn text(findings: &[Finding], colours: bool) -> String {
             Level::Problem => ("PROBLEM", "31"),
         };
         let word = screen::coloured(word, colour, colours);
-        lines.push(format!("{word}  {:<9} {}", finding.check, finding.sentences()));
+        lines.push(format!("{word}  {:<9} {}", finding.check, shown(&finding.sentences())));
         if !finding.advice.is_empty() {
-            lines.push(format!("{:9}{:<9} -> {}", "", "", finding.advice));
+            lines.push(format!("{:9}{:<9} -> {}", "", "", shown(&finding.advice)));
         }
-        lines.extend(finding.steps.iter().map(|step| format!("{:22}{step}", "")));
+        lines.extend(finding.steps.iter().map(|step| format!("{:22}{}", "", shown(step))));
     }
     if findings.iter().any(|finding| finding.advice.contains("of the guide")) {
         lines.push(GUIDE.to_owned());

@@ -144,8 +144,11 @@ impl Client {
             .header(HOST, address(url))
             .header(AUTHORIZATION, &self.authorization)
             .header("label", load.label)
-            .header("columns", load.columns.as_bytes())
             .header("timeout", CHUNK_TIMEOUT_S);
+        // A header cannot have a line break. Without this one, the fields of a CSV line go to the table's columns in order.
+        if self.product != Product::Coffer || !load.columns.contains(|letter: char| letter.is_ascii_control()) {
+            request = request.header("columns", load.columns.as_bytes());
+        }
         let mut format = csv::HEADERS;
         if self.product != Product::Coffer {
             // The frontends of Doris and StarRocks refuse a load without this header.

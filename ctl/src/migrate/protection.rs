@@ -5,7 +5,7 @@ use super::plan::Request;
 use super::side::Cluster;
 use crate::sql::Row;
 use coffer_ddl::properties::quoted;
-use coffer_mysql::quote_identifier;
+use coffer_mysql::{lex, quote_identifier};
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use serde::Serialize;
@@ -82,6 +82,12 @@ async fn show_create(cluster: &mut Cluster, kind: &str, name: &str) -> Result<St
     rows.first()
         .map(|row| row.get("CreateStmt").trim_end_matches(';').to_owned())
         .ok_or_else(|| Error::bug("SHOW CREATE returned no row"))
+}
+
+/// Indents every line but the first, except within a string, whose value that would change.
+fn indented(statement: &str) -> String {
+    let tokens = lex::tokens(statement, lex::Comments::Whole).map(|(_, range)| &statement[range]);
+    tokens.map(|token| if token == "\n" { "\n    " } else { token }).collect()
 }
 
 /// The two ways in which a schedule's statement names a repository.
@@ -200,7 +206,7 @@ impl Protection {
             ("Only after ALL its databases have moved, run on the source:", &self.on_source_after_all),
         ] {
             lines.extend((!statements.is_empty()).then(|| heading.to_owned()));
-            lines.extend(statements.iter().map(|statement| format!("  {};", statement.replace('\n', "\n    "))));
+            lines.extend(statements.iter().map(|statement| format!("  {};", indented(statement))));
         }
         if !self.on_source.is_empty() || !self.on_source_after_all.is_empty() {
             lines.push(

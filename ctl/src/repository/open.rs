@@ -1,11 +1,12 @@
 //! Opens the repository that the options name.
 
-use super::properties;
+use super::properties::{self, Given};
 use crate::cli::LocationArgs;
 use crate::screen;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::places::misplaced;
 use coffer_repo::{Credential, ObjectLock, Opened, Repository, probe_object_lock, repositories_at};
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, Result};
 use coffer_store::memory::MemoryStore;
 use coffer_store::{Entry, LocalAccess, PutOptions, Store, from_bytes, read_all};
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 const PASSPHRASE: &str = "encryption.passphrase";
 const KEY_FILE: &str = "encryption.key_file";
+const REMOTE_NAME: &str = "remote_name";
 const PASSPHRASE_VARIABLE: &str = "COFFER_PASSPHRASE";
 /// Holds the name of the repository that is being created at a location.
 const NAME_CLAIM: &str = "__coffer_creating";
@@ -59,7 +61,8 @@ fn qualified(location: &str, properties: &BTreeMap<String, String>) -> String {
     if is_hdfs && location.starts_with('/') { format!("hdfs://{location}") } else { location.to_owned() }
 }
 
-async fn store(args: &LocationArgs, properties: BTreeMap<String, String>) -> Result<PlainStore> {
+async fn store(args: &LocationArgs, given: Given) -> Result<PlainStore> {
+    let properties = given.properties.clone();
     let location = qualified(&args.location, &properties);
     let spec = StorageSpec {
         location: location.clone(),
@@ -68,45 +71,83 @@ async fn store(args: &LocationArgs, properties: BTreeMap<String, String>) -> Res
     };
     // Allow every local path: `local_roots` only confines SQL users, and here the caller's file permissions apply.
     let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
-    Ok(PlainStore { store: coffer_store::open_nonblocking(&spec, &access).await?, location, properties })
+    let store =
+        coffer_store::open_nonblocking(&spec, &access).await.map_err(|error| given.without_unknown_key(error))?;
+    Ok(PlainStore { store, location, properties })
 }
 
 /// `advice` says where a passphrase belongs.
 pub(crate) async fn plain_store(args: &LocationArgs, advice: &str) -> Result<PlainStore> {
-    let properties = properties::collect(args)?;
-    if let Some(key) = properties.keys().find(|key| key.starts_with("encryption.") || key.starts_with("object_lock.")) {
+    let given = properties::collect(args)?;
+    if let Some(key) =
+        given.properties.keys().find(|key| key.starts_with("encryption.") || key.starts_with("object_lock."))
+    {
         return Err(Error::invalid(format!(
             "property {key} does not apply to a repository of Doris or StarRocks; {advice}"
         )));
     }
-    store(args, properties).await
+    store(args, given).await
 }
 
-async fn connect(
-    args: &LocationArgs,
-    passphrase: Option<String>,
-) -> Result<(PlainStore, Credential, Option<ObjectLock>)> {
-    let mut properties = properties::collect(args)?;
-    let (credential, lock) = (credential(&mut properties, passphrase)?, ObjectLock::from_properties(&properties)?);
+/// The storage that the options name, and what they say about the repository in it.
+struct Connection {
+    store: Arc<dyn Store>,
+    is_hdfs: bool,
+    /// `--repository`, or else the property `remote_name`.
+    name: Option<String>,
+    credential: Credential,
+    /// The passphrase as Coffer 0.4.0 read it from the same file, if that differs.
+    former_credential: Option<Credential>,
+    lock: Option<ObjectLock>,
+}
+
+impl Connection {
+    async fn open(&self, name: &str) -> Result<Repository> {
+        let open = |credential| Repository::open_with(Arc::clone(&self.store), name, credential);
+        match (open(&self.credential).await, &self.former_credential) {
+            (Err(error), Some(former)) if error.reason() == Some(Reason::EncryptionKey) => open(former).await,
+            (opened, _) => opened,
+        }
+    }
+}
+
+async fn connect(args: &LocationArgs, passphrase: Option<String>) -> Result<Connection> {
+    let mut given = properties::collect(args)?;
+    let properties = &mut given.properties;
+    let (credential, lock) = (credential(properties, passphrase)?, ObjectLock::from_properties(properties)?);
     properties.retain(|key, _| key != ObjectLock::RETENTION_PROPERTY && key != ObjectLock::MODE_PROPERTY);
-    Ok((store(args, properties).await?, credential, lock))
+    let name = args.repository.clone().or(properties.remove(REMOTE_NAME));
+    let former_credential = given.former_values.get(PASSPHRASE).map(|text| Credential::passphrase(text));
+    let PlainStore { store, location, .. } = store(args, given).await?;
+    Ok(Connection { store, is_hdfs: location.starts_with("hdfs:"), name, credential, former_credential, lock })
+}
+
+/// Spaces or quotes around a passphrase are usually a mistake, which shows only when its file is lost.
+fn warn_of_typing_hazard(credential: &Credential) {
+    if let Some(hazard) = credential.typing_hazard() {
+        screen::stderr_line(&format!(
+            "cofferctl: warning: the new repository's passphrase {hazard}, and every byte of it counts. Record it exactly like \
+             that. In a property file, a KEY=VALUE line takes no spaces or quotes around its value"
+        ));
+    }
 }
 
 /// Opens or creates a target.
 pub(crate) async fn target(at: &LocationArgs, new: NewTarget<'_>) -> Result<(Repository, Opened)> {
-    let (PlainStore { store, location, .. }, credential, lock) = connect(at, new.passphrase).await?;
+    let connection = connect(at, new.passphrase).await?;
+    let (store, credential, lock) = (Arc::clone(&connection.store), &connection.credential, connection.lock);
     let (mut names, mut claimed) = (repositories_at(&*store).await?, None);
     let is_vault = new.purpose != Purpose::Copy;
     if is_vault
         && names.is_empty()
-        && at.repository.is_none()
+        && connection.name.is_none()
         && !new.dry_run
         && misplaced(&*store, &at.location).await?.is_none()
     {
         claimed = claim_name(&*store, new.name).await;
         names = repositories_at(&*store).await?;
     }
-    let name = match (at.repository.clone(), &names[..]) {
+    let name = match (connection.name.clone(), &names[..]) {
         (Some(name), _) => name,
         (None, []) => claimed.clone().unwrap_or_else(|| new.name.to_owned()),
         (None, [only]) => only.clone(),
@@ -121,7 +162,7 @@ pub(crate) async fn target(at: &LocationArgs, new: NewTarget<'_>) -> Result<(Rep
     let check_locks =
         async || if lock.is_some() && !new.dry_run { probe_object_lock(&*store, &name).await } else { Ok(()) };
     let (target, opened) = if names.contains(&name) && !is_being_created(&*store, &name).await? {
-        let target = Repository::open_with(Arc::clone(&store), &name, &credential).await?;
+        let target = connection.open(&name).await?;
         target.check_not_downgraded().await?;
         if lock.is_some() && !target.lacks_lock_settings().await? {
             check_locks().await?;
@@ -143,13 +184,14 @@ pub(crate) async fn target(at: &LocationArgs, new: NewTarget<'_>) -> Result<(Rep
         {
             Repository::put_vault_marker(&*place, &name, marker).await?;
         }
-        Repository::create_with(place, &name, coffer_stdx::time::now_ms(), &credential).await?
+        warn_of_typing_hazard(credential);
+        Repository::create_with(place, &name, coffer_stdx::time::now_ms(), credential).await?
     };
     if claimed.is_some() {
         // A claim that stays does no harm.
         store.delete(NAME_CLAIM, false).await.ok();
     }
-    let target = target.with_object_lock(lock).listing_by_folder(location.starts_with("hdfs:"));
+    let target = target.with_object_lock(lock).listing_by_folder(connection.is_hdfs);
     if new.dry_run {
         return Ok((target, opened));
     }
@@ -170,8 +212,9 @@ async fn claim_name(store: &dyn Store, name: &str) -> Option<String> {
 
 /// Whether the location has the Coffer repository that the options name, or any if they name none.
 pub(crate) async fn exists(at: &LocationArgs) -> Result<bool> {
-    let names = repositories_at(&*connect(at, None).await?.0.store).await?;
-    Ok(names.iter().any(|name| at.repository.as_ref().is_none_or(|wanted| wanted == name)))
+    let connection = connect(at, None).await?;
+    let names = repositories_at(&*connection.store).await?;
+    Ok(names.iter().any(|name| connection.name.as_ref().is_none_or(|wanted| wanted == name)))
 }
 
 /// Whether the repository's folder has only what its creation writes before `__repo_info`: another command is creating
@@ -186,7 +229,8 @@ async fn is_being_created(store: &dyn Store, name: &str) -> Result<bool> {
 }
 
 pub(crate) async fn repository(args: &LocationArgs) -> Result<Repository> {
-    let (PlainStore { store, location, .. }, credential, lock) = connect(args, passphrase_from_environment()).await?;
+    let connection = connect(args, passphrase_from_environment()).await?;
+    let store = Arc::clone(&connection.store);
     let names = repositories_at(&*store).await?;
     match misplaced(&*store, &args.location).await? {
         Some(problem) if names.is_empty() => {
@@ -197,12 +241,12 @@ pub(crate) async fn repository(args: &LocationArgs) -> Result<Repository> {
         }
         None => {}
     }
-    let name = choose(names, args.repository.as_deref())?;
-    let repository = Repository::open_with(store, &name, &credential).await?;
+    let name = choose(names, connection.name.as_deref())?;
+    let repository = connection.open(&name).await?;
     if let Some(warning) = repository.passphrase_warning() {
         screen::stderr_line(&format!("cofferctl: warning: {warning}"));
     }
-    Ok(repository.with_object_lock(lock).listing_by_folder(location.starts_with("hdfs:")))
+    Ok(repository.with_object_lock(connection.lock).listing_by_folder(connection.is_hdfs))
 }
 
 /// Remove the encryption credential from `properties` and return it. `fallback` is the default passphrase.

@@ -1,7 +1,8 @@
 //! Collects properties from files, the environment and arguments. Errors never contain a value.
 
-use super::pasted;
+use super::pasted::{self, pair};
 use crate::cli::LocationArgs;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -9,25 +10,65 @@ use std::path::Path;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
+/// The properties of CREATE REPOSITORY that concern only that statement or its cluster.
+const OF_THE_CLUSTER: [&str; 5] = [
+    "delete_if_exists",
+    "encryption.in_global_snapshots",
+    "max_bytes_per_second",
+    "max_upload_bytes_per_second",
+    "max_download_bytes_per_second",
+];
+
+#[derive(Default)]
+pub(super) struct Given {
+    pub(super) properties: BTreeMap<String, String>,
+    /// By key; see [`pasted::Property::former_value`].
+    pub(super) former_values: BTreeMap<String, String>,
+    /// The file and line of each key that comes from a file.
+    places: BTreeMap<String, String>,
+}
+
+impl Given {
+    fn set(&mut self, key: String, value: String) {
+        self.former_values.remove(&key);
+        self.places.remove(&key);
+        self.properties.insert(key, value);
+    }
+
+    /// Replaces an unknown key of a file by its line. A secret that ends in `=` looks like a key.
+    pub(super) fn without_unknown_key(&self, error: Error) -> Error {
+        if error.reason() != Some(Reason::UnknownProperty) {
+            return error;
+        }
+        let hide = |text: String, (key, place): (&String, &String)| {
+            text.replace(&format!("property '{key}'"), &format!("the property in {place}"))
+        };
+        Error::new(error.kind(), self.places.iter().fold(error.message().to_owned(), hide))
+    }
+}
+
 /// `--property` overrides `--property-env`, which overrides `--property-file`.
-pub(super) fn collect(args: &LocationArgs) -> Result<BTreeMap<String, String>> {
-    let mut properties = BTreeMap::new();
+pub(super) fn collect(args: &LocationArgs) -> Result<Given> {
+    let mut given = Given::default();
     for path in &args.property_files {
-        properties.extend(parse_file(&read(path)?, path)?);
+        for pasted::Property { key, value, former_value, line } in parse_file(&read(path)?, path)? {
+            given.set(key.clone(), value);
+            given.former_values.extend(former_value.map(|value| (key.clone(), value)));
+            given.places.insert(key, format!("{}, line {line},", path.display()));
+        }
     }
     for text in &args.property_variables {
         let (key, variable) = pair(text).ok_or_else(|| Error::invalid("write --property-env as KEY=VARIABLE"))?;
         let unset = |_| Error::invalid(format!("--property-env {key}: the variable is not set, or is not UTF-8"));
         let value = std::env::var(variable).map_err(unset)?;
-        properties.insert(key, value);
+        given.set(key, value);
     }
     for text in &args.properties {
         let (key, value) = pair(text).ok_or_else(|| Error::invalid("write --property as KEY=VALUE"))?;
-        properties.insert(key, value);
+        given.set(key, value);
     }
-    // A statement of Doris may have this property, which concerns only its own CREATE REPOSITORY.
-    properties.remove("delete_if_exists");
-    Ok(properties)
+    given.properties.retain(|key, _| !OF_THE_CLUSTER.contains(&key.as_str()));
+    Ok(given)
 }
 
 fn read(path: &Path) -> Result<String> {
@@ -41,38 +82,15 @@ fn read(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// A file may have both KEY=VALUE lines and text from CREATE REPOSITORY. The former win.
-fn parse_file(text: &str, path: &Path) -> Result<Vec<(String, String)>> {
-    let (mut plain, mut sql) = (Vec::new(), String::new());
-    let is_bare = |key: &str| !key.starts_with(['#', '-']) && !key.contains(['"', '\'', '(', ' ']);
-    for line in text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')) {
-        match pair(line).filter(|(key, _)| is_bare(key)) {
-            Some(property) => plain.push(property),
-            None => sql.push_str(line),
-        }
-        sql.push('\n');
-    }
-    let malformed = |number| {
+fn parse_file(text: &str, path: &Path) -> Result<Vec<pasted::Property>> {
+    pasted::parse(text).map_err(|number| {
         Error::invalid(format!("{}, line {number}: write it as KEY=VALUE, or as \"key\" = \"value\"", path.display()))
-    };
-    Ok([pasted::parse(&sql).map_err(malformed)?, plain].concat())
-}
-
-/// Parses `KEY=VALUE`. The value is not trimmed, because a passphrase may begin or end with a space.
-fn pair(text: &str) -> Option<(String, String)> {
-    let (key, value) = text.split_once('=').filter(|(key, _)| !key.trim().is_empty())?;
-    Some((key.trim().to_owned(), value.to_owned()))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_file_has_comments_and_verbatim_values() {
-        let found = parse_file("\u{feff}# S3\n\na=1\r\nb = x=y #z \n", Path::new("f")).unwrap();
-        assert_eq!(found, [("a".to_owned(), "1".to_owned()), ("b".to_owned(), " x=y #z ".to_owned())]);
-    }
 
     #[test]
     fn a_malformed_line_is_named_by_its_number_only() {

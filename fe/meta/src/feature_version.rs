@@ -75,7 +75,8 @@ pub const READ_ONLY_DAMAGE: u32 = 18;
 /// Jobs record their pace, interrupted ones leave their work to their successors, and a timeout can be raised.
 pub const LONG_JOBS: u32 = 19;
 
-/// Drills advance by tablets and record their coverage, and a standby remembers which versions were compared.
+/// Drills advance by tablets and record their coverage, and a standby remembers which versions were compared. Restored
+/// tables remember their origin, accounts have default variables, and the history counts deleted rows.
 pub const COMPARISONS: u32 = 20;
 
 /// Refuses a command that needs a feature version above the active one.

@@ -85,6 +85,22 @@ pub fn to_number(values: &ArrayRef, fraction: u8) -> Result<ArrayRef> {
     })
 }
 
+/// Converts 128-bit decimals with a fraction to the nearest DOUBLE.
+pub(super) fn to_nearest_double(values: &ArrayRef) -> Float64Array {
+    /// A DOUBLE holds the powers of ten up to this one exactly.
+    const MAX_EXACT_POWER: i32 = 22;
+    let values = values.as_primitive::<Decimal128Type>();
+    let scale = i32::from(values.scale());
+    let divisor = 10_i128.pow(scale.unsigned_abs()) as f64;
+    values.unary(|digits| match i64::try_from(digits) {
+        // Both operands are exact, so the division rounds only once.
+        Ok(small) if small.unsigned_abs() < 1 << f64::MANTISSA_DIGITS && scale <= MAX_EXACT_POWER => {
+            small as f64 / divisor
+        }
+        _ => format!("{digits}e-{scale}").parse().unwrap_or(f64::NAN),
+    })
+}
+
 /// Converts text to decimals of this `precision` and scale [`EXACT_SCALE`]. Integers keep all their digits, other text
 /// is parsed as in arithmetic, and out-of-range values saturate.
 pub(super) fn to_exact(values: &ArrayRef, precision: u8) -> Result<Decimal256Array> {

@@ -1,7 +1,8 @@
 //! Users, roles, GRANT and REVOKE, SHOW GRANTS.
 
-use crate::ast::{AccountStatement, GrantOn, Granted, GrantsOf, ObjectName, Statement};
+use crate::ast::{AccountStatement, AnyStatement, GrantOn, Granted, GrantsOf, ObjectName, Statement};
 use crate::cursor::Cursor;
+use crate::names::SHOW_DIALECT;
 use coffer_fe_meta::account::{ANY_HOST, AccountName, Grantee, NewPassword, Privilege, check_name};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_stdx::secret::Secret;
@@ -99,6 +100,16 @@ fn digest(cursor: &mut Cursor<'_>) -> Result<NewPassword> {
     NewPassword::from_digest(&text).ok_or_else(|| {
         Error::invalid("Password hash should be * and 40 hexadecimal digits, as mysql_native_password has")
     })
+}
+
+/// Parses the rest of SET PROPERTY: `[FOR 'u'[@'h']] 'show_dialect' = 'value'`.
+pub(super) fn set_property(cursor: &mut Cursor<'_>) -> Result<AnyStatement> {
+    let account = if cursor.eat("FOR") { optional_current_user(cursor)? } else { None };
+    if !cursor.string("a quoted property")?.eq_ignore_ascii_case(SHOW_DIALECT) {
+        return Err(Error::not_supported(format!("SET PROPERTY is not supported, except for '{SHOW_DIALECT}'")));
+    }
+    cursor.need_token(&Token::Eq)?;
+    Ok(AnyStatement::SetAccountDialect { account, dialect: cursor.string("a quoted dialect")? })
 }
 
 /// Parses the rest of SET PASSWORD: `[FOR 'u'[@'h']] = {PASSWORD('p') | 'p' | '*hash'}`.

@@ -5,7 +5,7 @@
 
 use crate::ast::{ObjectName, Properties};
 use crate::grammar::Grammar;
-use crate::mask::secrets;
+use crate::mask::secrets_of_malformed;
 use coffer_fe_meta::error::{Error, Result, syntax};
 use coffer_stdx::secret::{MASK, is_secret_key};
 use sqlparser::ast::Statement as Sql;
@@ -498,7 +498,7 @@ fn syntax_at(sql: &str, offset: usize, why: &str) -> Error {
 /// An excerpt of the text after `offset`, with any secret masked.
 fn excerpt_at(sql: &str, offset: usize, near: &str) -> String {
     let short = offset + near.chars().take(EXCERPT_CHARS).map(char::len_utf8).sum::<usize>();
-    match secrets(sql).into_iter().find(|secret| secret.start < short && offset < secret.end) {
+    match secrets_of_malformed(sql).into_iter().find(|secret| secret.start < short && offset < secret.end) {
         Some(secret) if secret.start <= offset => MASK.to_owned(),
         Some(secret) => format!("{}{MASK}...", excerpt(&sql[offset..secret.start])),
         None => excerpt(near),

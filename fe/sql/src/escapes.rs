@@ -22,3 +22,17 @@ pub(super) fn normalize(sql: &str) -> Cow<'_, str> {
     }
     Cow::Owned(out)
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        /// `cofferctl` reads pasted statements with `lex`.
+        #[test]
+        fn the_parser_and_the_lexer_read_a_string_alike(inside in r#"(\\[0abfnrtZq%_'"\\é]|''|[a-c"%_é \n]){0,12}"#) {
+            let token = format!("'{inside}'");
+            prop_assert_eq!(crate::string_literal(&super::normalize(&token)), Some(coffer_mysql::lex::unquoted(&token)));
+        }
+    }
+}

@@ -62,6 +62,7 @@ pub use walk::walk;
 
 use ast::{AnyStatement, BackupStatement, Statement, TableStatement};
 use coffer_fe_meta::error::{Error, Result, number, syntax};
+use coffer_stdx::secret::MASK;
 use cursor::Cursor;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
@@ -95,6 +96,8 @@ pub fn parse_to_run(sql: &str) -> Result<AnyStatement> {
             job::alter(cursor)
         } else if job::starts(cursor) {
             job::parse(cursor).map(AnyStatement::PauseJobs)
+        } else if cursor.eat_all(&["SET", "PROPERTY"]) {
+            account::set_property(cursor)
         } else if cursor.is("SET") {
             session::set_as_written(cursor).map(AnyStatement::Base)
         } else {
@@ -114,8 +117,9 @@ fn with_one_statement<T>(sql: &str, parse: fn(&mut Cursor<'_>) -> Result<T>) -> 
     let statement = match coffer_mysql::split::statements(&sql)[..] {
         [] => return Err(Error::invalid("Query was empty").numbered(number::EMPTY_QUERY)),
         [statement] => statement,
-        [_, second, ..] => {
-            let near = cursor::excerpt(&mask::masked(second));
+        [first, second, ..] => {
+            let is_after_secret = mask::masked(first) != first;
+            let near = if is_after_secret { MASK.to_owned() } else { cursor::excerpt(&mask::masked(second)) };
             return Err(syntax(format!("You have an error in your SQL syntax near '{near}': expected one statement")));
         }
     };

@@ -12,9 +12,13 @@ use std::ops::Range;
 
 /// The statement with every secret replaced by a mask; quotes stay.
 pub fn masked(sql: &str) -> String {
+    without(sql, secrets(sql))
+}
+
+fn without(sql: &str, secrets: Vec<Range<usize>>) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut at = 0;
-    for secret in secrets(sql) {
+    for secret in secrets {
         out.push_str(&sql[at..secret.start]);
         out.push_str(MASK);
         at = secret.end;
@@ -26,9 +30,22 @@ pub fn masked(sql: &str) -> String {
 /// The [`masked`] statement, cut to about `limit` bytes with an ellipsis. A longer statement first loses its comments
 /// and extra whitespace, so that padding cannot hide what it does.
 pub fn masked_head(sql: &str, limit: usize) -> String {
+    head_without(sql, limit, secrets)
+}
+
+/// Like [`masked_head`]. If `parses` denies it, everything after the first secret's key is masked, because a wrong quote can
+/// make a secret look like several words. `parses` is only called if there is such a key.
+pub fn masked_statement(sql: &str, limit: usize, parses: impl FnOnce() -> bool) -> String {
+    head_without(sql, limit, |head| match first_secret(head) {
+        Some(_) if !parses() => secrets_of_malformed(head),
+        _ => secrets(head),
+    })
+}
+
+fn head_without(sql: &str, limit: usize, find: impl FnOnce(&str) -> Vec<Range<usize>>) -> String {
     let sql = if sql.len() > limit { &condensed(sql, limit) } else { sql };
     let head = &sql[..sql.floor_char_boundary(limit)];
-    let text = masked(head);
+    let text = without(head, find(head));
     if head.len() == sql.len() { text } else { text + "..." }
 }
 
@@ -75,17 +92,39 @@ pub fn secrets(sql: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The passwords, keys and URL credentials.
-fn named_secrets(sql: &str) -> Vec<Range<usize>> {
+/// Like [`secrets`], for a statement that does not parse: the last range runs from the first secret to the end.
+pub(crate) fn secrets_of_malformed(sql: &str) -> Vec<Range<usize>> {
+    let mut found = secrets(sql);
+    if let Some(first) = first_secret(sql) {
+        let start = found.iter().filter(|secret| secret.end > first).map(|secret| secret.start).fold(first, usize::min);
+        found.retain(|secret| secret.end <= start);
+        found.push(start..sql.len());
+    }
+    found
+}
+
+/// The offset after the first key of a secret, or that of the first secret if it comes earlier.
+fn first_secret(sql: &str) -> Option<usize> {
+    let (SecretScanner { found, first_key, .. }, _) = scan(sql)?;
+    first_key.into_iter().chain(found.first().map(|secret| secret.start)).min().filter(|at| *at < sql.len())
+}
+
+/// Also returns whether every quote is closed. `None` if the text cannot have a secret.
+fn scan(sql: &str) -> Option<(SecretScanner<'_>, bool)> {
     if !may_hold_secrets(sql) {
-        return Vec::new();
+        return None;
     }
     let (mut walk, mut closed) = (SecretScanner { sql, ..SecretScanner::default() }, true);
     for (kind, range) in lex::tokens(sql, Comments::EnterExecutable) {
         closed = kind != Kind::Unclosed;
         walk.step(kind, range);
     }
-    let SecretScanner { mut found, first_hint, .. } = walk;
+    Some((walk, closed))
+}
+
+/// The passwords, keys and URL credentials.
+fn named_secrets(sql: &str) -> Vec<Range<usize>> {
+    let Some((SecretScanner { mut found, first_hint, .. }, closed)) = scan(sql) else { return Vec::new() };
     if let Some(hint) = first_hint.filter(|_| !closed) {
         found.retain(|secret| secret.end <= hint);
         found.push(hint..sql.len());
@@ -115,6 +154,8 @@ struct SecretScanner<'a> {
     covered: usize,
     /// The offset after the first mention of a password or key. With an unclosed quote, the rest is masked from here.
     first_hint: Option<usize>,
+    /// Like `first_hint`, but the start of an account statement does not count.
+    first_key: Option<usize>,
 }
 
 impl SecretScanner<'_> {
@@ -166,6 +207,7 @@ impl SecretScanner<'_> {
         }
         if names_secret {
             self.hint(token.end);
+            self.first_key.get_or_insert(token.end);
         }
         let ends = ["FOR", "TO", "ON", "FROM", "WHERE", "SELECT", "VALUES"].contains(&word);
         self.expects_secret = names_secret || (self.expects_secret && !ends);
@@ -184,6 +226,7 @@ impl SecretScanner<'_> {
         }
         if names_secret {
             self.hint(token.end);
+            self.first_key.get_or_insert(token.end);
         }
         self.expects_secret = names_secret;
         (self.before_value, self.before_name) = (false, false);
@@ -321,6 +364,25 @@ mod tests {
     }
 
     #[test]
+    fn no_word_of_a_mistyped_secret_shows_in_the_log_or_the_error() {
+        let create = "CREATE REPOSITORY r WITH LOCAL ON LOCATION '/x' PROPERTIES";
+        for sql in [
+            format!("{create} (\u{201c}encryption.passphrase\u{201d} = \u{201c}correct zebra quartz\u{201d})"),
+            format!("{create} (\u{201c}encryption.passphrase\u{201d} \u{201c}correct zebra quartz\u{201d})"),
+            format!("{create} ('encryption.passphrase' = 'it's zebra quartz isn't')"),
+            format!("{create} ('encryption.passphrase' = '{}', zebra quartz')", "x".repeat(100)),
+            "CREATE USER eve IDENTIFIED BY \u{2018}correct zebra quartz\u{2019}".to_owned(),
+            "SET PASSWORD = 'it's zebra quartz isn't'".to_owned(),
+        ] {
+            let error = crate::parse_to_run(&sql).unwrap_err();
+            let shown = format!("{} {error}", masked_statement(&sql, 1_000, || false));
+            assert!(!shown.contains("zebra") && !shown.contains("quartz"), "{shown}");
+        }
+        let valid = "CREATE USER eve IDENTIFIED BY 'pw' DEFAULT ROLE 'r'";
+        assert_eq!(masked_statement(valid, 1_000, || true), masked(valid));
+    }
+
+    #[test]
     fn long_statements_are_cut_and_stay_masked() {
         let sql = format!("CREATE USER eve IDENTIFIED BY '{}'", "hunter2".repeat(100));
         assert_eq!(masked_head(&sql, 40), "CREATE USER*XXX...");
@@ -341,6 +403,7 @@ mod tests {
             let found = secrets(&sql);
             prop_assert!(found.windows(2).all(|pair| pair[0].end <= pair[1].start));
             masked_head(&sql, 7);
+            masked_statement(&sql, 1_000, || false);
         }
 
         #[test]

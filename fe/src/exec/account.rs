@@ -6,11 +6,14 @@ use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::privilege::scope;
 use crate::exec::session::Session;
+use crate::exec::variables;
 use coffer_fe_meta::account::{AccountName, Digests, Grants, Privilege, ROOT, Scope, User, built_in_role};
-use coffer_fe_meta::command::{AccountChange, Command};
+use coffer_fe_meta::command::{AccountChange, Command, Extension};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{AccountStatement, Granted, GrantsOf};
+use coffer_fe_sql::names::SHOW_DIALECT;
+use coffer_stdx::time::now_ms;
 use std::collections::BTreeSet;
 
 const GRANTS_COLUMNS: [&str; 9] = [
@@ -26,6 +29,7 @@ const GRANTS_COLUMNS: [&str; 9] = [
 ];
 const ROLES_COLUMNS: [&str; 8] =
     ["Name", "Comment", "Users", "GlobalPrivs", "CatalogPrivs", "DatabasePrivs", "TablePrivs", "ResourcePrivs"];
+const MAX_GRANTED_NAME_CHARS: usize = 256;
 const BUILT_IN: [&str; 2] = ["admin", "operator"];
 
 pub(super) async fn run(context: &Context, session: &Session, statement: AccountStatement) -> Result<Answer> {
@@ -61,7 +65,7 @@ pub(super) async fn run(context: &Context, session: &Session, statement: Account
             (AccountChange::DropRole { role }, if_exists.then_some(ErrorKind::NotFound))
         }
         AccountStatement::Grant { what: Granted::Privileges(privileges, on), to } => {
-            (AccountChange::Grant { to, scope: scope(&on, current)?, privileges }, None)
+            (AccountChange::Grant { to, scope: with_short_names(scope(&on, current)?)?, privileges }, None)
         }
         AccountStatement::Revoke { what: Granted::Privileges(privileges, on), from } => {
             (AccountChange::Revoke { from, scope: scope(&on, current)?, privileges }, None)
@@ -77,6 +81,34 @@ pub(super) async fn run(context: &Context, session: &Session, statement: Account
         Err(error) if Some(error.kind()) == excused => Ok(Answer::warned(error.message())),
         other => other.map(|_| warning.map_or_else(Answer::ok, Answer::warned)),
     }
+}
+
+/// SET PROPERTY. `account` is `None` for the session's own.
+pub(super) async fn set_dialect(
+    context: &Context,
+    session: &Session,
+    account: Option<AccountName>,
+    dialect: &str,
+) -> Result<Answer> {
+    let account = account.map_or_else(|| own(context, session), Ok)?;
+    let value = variables::account_value(SHOW_DIALECT, dialect)?;
+    let change = Extension::SetAccountVariable { account, name: SHOW_DIALECT.to_owned(), value };
+    context.meta.propose(change.at(now_ms())).await.map(|_| Answer::ok())
+}
+
+/// A grant may name an object that does not exist, so nothing else limits its names.
+fn with_short_names(scope: Scope) -> Result<Scope> {
+    let names = match &scope {
+        Scope::Global => Vec::new(),
+        Scope::Database(name) | Scope::Resource(name) => vec![name],
+        Scope::Table(database, table) => vec![database, table],
+    };
+    if names.iter().any(|name| name.chars().count() > MAX_GRANTED_NAME_CHARS) {
+        return Err(Error::limit(format!(
+            "a name in GRANT is too long: the limit is {MAX_GRANTED_NAME_CHARS} characters"
+        )));
+    }
+    Ok(scope)
 }
 
 fn user_of(grantee: coffer_fe_meta::account::Grantee) -> Result<AccountName> {

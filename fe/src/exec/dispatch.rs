@@ -80,6 +80,9 @@ pub(crate) fn execute_any<'a>(
             AnyStatement::ConfirmMetadataExport => metadata_export::confirm(context).await,
             AnyStatement::Checksum(tables) => checksum::tables(context, session, &tables).await,
             AnyStatement::ConfirmComparison(statement) => checksum::confirm(context, statement).await,
+            AnyStatement::SetAccountDialect { account, dialect, .. } => {
+                account::set_dialect(context, session, account, &dialect).await
+            }
             _ => Err(Error::bug("a statement has no executor")),
         }
     })

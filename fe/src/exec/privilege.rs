@@ -291,6 +291,13 @@ pub(crate) fn check_any(context: &Context, session: &Session, statement: &AnySta
         let (who, current) = (session.who(), session.database.as_deref());
         return context.meta.view(|state| meets(state, &state.rights(&who)?, &who, current, &need));
     }
+    if let AnyStatement::SetAccountDialect { account, .. } = statement {
+        return context.meta.view(|state| {
+            let who = session.who();
+            let (rights, other) = (state.rights(&who)?, account.as_ref().filter(|name| !is_own(state, &who, name)));
+            other.map_or(Ok(()), |name| check_account_change(state, &rights, name))
+        });
+    }
     if let AnyStatement::TransferLeader { .. } = statement {
         return context.meta.view(|state| global(&state.rights(&session.who())?, &[Node]));
     }

@@ -8,14 +8,17 @@ use coffer_fe_cluster::backends::set_aside::{self, Group};
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::history::Author;
 use coffer_fe_meta::catalog::set_aside::SetAsideTable;
+use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::{Extension, SetAsideChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::authored_by;
 use coffer_fe_sql::ast::{Properties, SetAsideScope};
+use coffer_fe_sql::quote_identifier;
 use coffer_proto::ids::{DbId, TableId, TabletId};
 use coffer_stdx::time::now_ms;
+use coffer_table::{Comparison, Condition, Predicate};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
@@ -25,6 +28,8 @@ use tokio::task::JoinSet;
 const DEFAULT_DATABASE: &str = "set_aside";
 /// How much of the original's name a new table's name keeps.
 const NAME_CHARS: usize = 40;
+/// The longest condition of a deletion that a result quotes.
+const CONDITION_BYTES: usize = 4_000;
 const UNLISTED: &str = "has not listed the replicas that returned to it";
 const FAILED: &str = "FAILED";
 
@@ -65,6 +70,13 @@ struct Source<'a> {
     database: Option<&'a Database>,
     name: String,
     rows: &'a SetAsideTable,
+}
+
+impl Source<'_> {
+    /// `None` if the catalog does not have it.
+    fn table(&self) -> Option<&Table> {
+        self.database?.tables.get(&self.id)
+    }
 }
 
 impl Run {
@@ -171,8 +183,7 @@ impl Run {
             )));
         }
         for source in self.sources(&state) {
-            let current =
-                source.database.and_then(|database| database.tables.get(&source.id)).map(|table| &table.schema);
+            let current = source.table().map(|table| &table.schema);
             let (groups, unreadable) =
                 set_aside::choose(&state, &self.context.backends, source.rows.copies.clone(), current).await;
             let mut errors = Vec::from_iter(unreadable.first().map(|first| {
@@ -182,7 +193,7 @@ impl Run {
                 match self.load(&source, &group, into.as_deref()).await {
                     Ok(loaded) => {
                         has_loaded = true;
-                        self.report("LOADED", &source, Some(loaded), describe(&group));
+                        self.report("LOADED", &source, Some(loaded), describe(&group, source.table()));
                     }
                     Err(error) => errors.push(error),
                 }
@@ -218,13 +229,58 @@ impl Run {
     }
 }
 
-fn describe(group: &Group) -> String {
+fn describe(group: &Group, original: Option<&Table>) -> String {
     let rows = match group.is_whole {
-        true => "All rows of some tablets, whose later loads cannot be told apart. The original may have some of them",
+        true => {
+            "All rows of some tablets, whose later loads cannot be told apart. The original may have some of them, and rows \
+             that were deleted later"
+        }
         false => "The rows of the loads that were set aside",
     };
-    let deletes = if group.has_deletes { ". Deletions were set aside too; repeat them on the original" } else { "" };
+    let deletes = if group.has_deletes { describe_deletes(group, original) } else { String::new() };
     let keys =
         if group.schema.model.is_duplicate() { "" } else { ". The original may have newer values for their keys" };
     format!("{rows}{keys}{deletes}")
+}
+
+/// A statement that rewrites rows deletes more than it was asked to, and loads the surplus again. Those rows are in the new
+/// table, so its rows have to be inserted after these deletions.
+fn describe_deletes(group: &Group, original: Option<&Table>) -> String {
+    let partitioned = original.filter(|table| !table.partition_columns.is_empty());
+    let named = group.deletes.iter().map(|(predicate, partitions)| {
+        let names = partitions.iter().filter_map(|id| Some(quote_identifier(&partitioned?.partitions.get(id)?.name)));
+        let place = Some(Vec::from_iter(names).join(", ")).filter(|names| !names.is_empty());
+        let rows = match Vec::from_iter(predicate.conditions.iter().map(condition_text)).join(" AND ") {
+            text if text.is_empty() => "all rows".to_owned(),
+            text if text.len() > CONDITION_BYTES => format!("rows by a long condition on {}", columns(predicate)),
+            text => format!("the rows WHERE {text}"),
+        };
+        format!("{rows}{}", place.map(|names| format!(" in PARTITION ({names})")).unwrap_or_default())
+    });
+    let unnamed = group.has_unnamed_deletes.then(|| "rows whose condition is unknown".to_owned());
+    format!(
+        ". Deletions were set aside too; repeat them on the original before you insert these rows. They removed {}",
+        Vec::from_iter(named.chain(unnamed)).join("; ")
+    )
+}
+
+fn columns(predicate: &Predicate) -> String {
+    Vec::from_iter(predicate.conditions.iter().map(|one| quote_identifier(&one.column))).join(", ")
+}
+
+fn condition_text(condition: &Condition) -> String {
+    let values = Vec::from_iter(condition.values.iter().map(|value| coffer_mysql::quote(value))).join(", ");
+    let test = match condition.comparison {
+        Comparison::Equal => format!("= {values}"),
+        Comparison::NotEqual => format!("!= {values}"),
+        Comparison::Less => format!("< {values}"),
+        Comparison::LessOrEqual => format!("<= {values}"),
+        Comparison::Greater => format!("> {values}"),
+        Comparison::GreaterOrEqual => format!(">= {values}"),
+        Comparison::In => format!("IN ({values})"),
+        Comparison::NotIn => format!("NOT IN ({values})"),
+        Comparison::IsNull => "IS NULL".to_owned(),
+        Comparison::IsNotNull => "IS NOT NULL".to_owned(),
+    };
+    format!("{} {test}", quote_identifier(&condition.column))
 }

@@ -9,6 +9,7 @@ use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::catalog::lost_tablets::REBUILD_LOST_TABLETS;
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_fe_meta::limits;
+use coffer_fe_meta::state::State;
 use coffer_fe_query::{UserValue, zone};
 use coffer_fe_sql::names::{SHOW_DIALECT, UNICODE_NAMES};
 use std::collections::BTreeMap;
@@ -213,11 +214,27 @@ pub(super) fn global_value(session: &Session, name: &str, value: &str) -> Result
     match value_of(&scratch, name).unwrap_or_default() {
         value if name == SHOW_DIALECT && value == DORIS_EXACT => Err(Error::invalid(format!(
             "Variable '{name}' can't be set to the value of '{value}' globally, because cofferctl and the console need all \
-             columns. Set it in the script's session"
+             columns. Set it in the script's session, or for its account with SET PROPERTY"
         ))
         .numbered(number::BAD_VARIABLE_VALUE)),
         value => Ok(value),
     }
+}
+
+/// Validates the value of a SET PROPERTY. `None` if it is empty or DEFAULT.
+pub(super) fn account_value(name: &str, value: &str) -> Result<Option<String>> {
+    let mut scratch = Session::default();
+    if !value.is_empty() {
+        set_one(&mut scratch, name.to_owned(), value)?;
+    }
+    Ok(scratch.variables.remove(name))
+}
+
+/// Gives the session the variables that SET PROPERTY has set for its account, and no others.
+pub(crate) fn reset(session: &mut Session, state: &State) {
+    let defaults =
+        state.account(&session.who()).and_then(|(key, _)| state.extensions().account_variables.get(&key.to_owned()));
+    session.variables = defaults.cloned().unwrap_or_default();
 }
 
 /// Makes the values of SET GLOBAL the session's defaults.

@@ -46,9 +46,11 @@ pub(super) async fn create(context: &Context, session: &Session, create: &Create
         let known = error::table_exists(name);
         return if create.if_not_exists { Ok(as_warning(&known)) } else { Err(known) };
     }
-    if create.query.len() > limits::MAX_TEXT_BYTES {
+    let comments = create.columns.iter().map(|(_, comment)| comment).chain([&create.comment]);
+    let mut texts = comments.map(|comment| ("a comment", comment)).chain([("the query", &create.query)]);
+    if let Some((what, _)) = texts.find(|(_, text)| text.len() > limits::MAX_TEXT_BYTES) {
         return Err(Error::limit(format!(
-            "the query of view '{name}' is too long: the limit is {} bytes",
+            "{what} of view '{name}' is too long: the limit is {} bytes",
             limits::MAX_TEXT_BYTES
         )));
     }

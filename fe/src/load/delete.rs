@@ -43,6 +43,15 @@ impl Loads {
             .map(drop)
     }
 
+    /// Records how many rows an open DELETE removes, for SHOW HISTORY.
+    pub(crate) async fn note_deleted(&self, transaction: TransactionId, rows: u64) -> Result<()> {
+        if rows == 0 || self.shared.meta.view(|state| state.rules < feature_version::COMPARISONS) {
+            return Ok(());
+        }
+        let note = Extension::Note(Note::Deleted { transaction, rows });
+        preparatory(self.shared.meta.propose(note.at(now_ms()))).await.map(drop)
+    }
+
     /// Like [`Loads::delete_rows`], with the predicate as SQL for the table's history.
     pub(crate) async fn delete_where(
         &self,

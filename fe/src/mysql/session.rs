@@ -73,7 +73,13 @@ impl Limit {
 }
 
 impl ClientSession {
-    pub(super) fn new(context: Context, metrics: Metrics, session: Session, interrupt: Arc<Notify>) -> ClientSession {
+    pub(super) fn new(
+        context: Context,
+        metrics: Metrics,
+        mut session: Session,
+        interrupt: Arc<Notify>,
+    ) -> ClientSession {
+        context.meta.view(|state| exec::variables::reset(&mut session, state));
         let conversation = {
             let (limit, number, unanswered) = (Limit::NONE, 0, None);
             ClientSession {
@@ -322,7 +328,7 @@ impl coffer_mysql::Session for ClientSession {
     }
 
     async fn reset(&mut self) -> std::result::Result<(), ServerError> {
-        self.session.variables.clear();
+        self.context.meta.view(|state| exec::variables::reset(&mut self.session, state));
         self.session.unclear = None;
         self.writes = WriteTracker::default();
         self.session.warnings.clear();

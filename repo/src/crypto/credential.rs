@@ -115,6 +115,9 @@ impl Credential {
         let is_invisible = |c: char| c.is_control() || matches!(c, '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{feff}');
         match std::str::from_utf8(bytes) {
             Ok(text) if text.trim() != text => Some("begins or ends with white space or an empty line"),
+            Ok(text) if ['"', '\''].iter().any(|quote| text.starts_with(*quote) && text.ends_with(*quote)) => {
+                Some("is enclosed in quotes")
+            }
             Ok(text) if text.contains(is_invisible) => Some("contains line breaks or invisible characters"),
             Err(_) if !bytes.trim_ascii().iter().any(u8::is_ascii_control) => Some("is not UTF-8 text"),
             Ok(_) | Err(_) => None,

@@ -419,8 +419,8 @@ async fn slice(store: &dyn Store, path: &str, range: Range<u64>) -> Result<Vec<u
 
 fn not_found_error(name: &str, layout: &Layout) -> Error {
     Error::not_found(format!(
-        "repository '{name}' is not at its location: '{}' does not exist; check location and name. If the storage has \
-         expired it, remove that rule, then DROP REPOSITORY and CREATE REPOSITORY again, which deletes no data",
+        "repository '{name}' is not at its location: '{}' does not exist; check location and name, and mount it if it is a folder. If a \
+         bucket's lifecycle rule has expired it, remove that rule, then DROP REPOSITORY and CREATE REPOSITORY again, which deletes no data",
         layout.repo_info()
     ))
     .with_lead("The repository is not at its location; check the location and the name, and that it is mounted")

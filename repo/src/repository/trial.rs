@@ -55,12 +55,14 @@ impl Repository {
     }
 
     async fn try_listing(&self, path: &str) -> Result<()> {
-        let entries = match self.raw.scan(&[path.to_owned()]).await {
-            // An older broker lists only whole folders.
-            Err(error) if error.kind() == ErrorKind::NotSupported => self.raw.entries(self.layout.root(), false).await,
-            entries => entries,
+        let has_path = |entry: coffer_store::Entry| std::future::ready(entry.path() == path);
+        let is_listed = match async { self.raw.scan(&[path.to_owned()]).await?.try_any(has_path).await }.await {
+            // An older broker lists only whole folders, and so does a directory bucket of Amazon S3.
+            Err(error) if !error.kind().is_transient() => {
+                self.raw.entries(self.layout.root(), false).await?.try_any(has_path).await?
+            }
+            found => found?,
         };
-        let is_listed = entries?.try_any(|entry| std::future::ready(entry.path() == path)).await?;
         ensure(is_listed, "the storage does not list an object that it has just returned")
     }
 

@@ -72,6 +72,7 @@ fn given(spec: &StorageSpec) -> Result<Given<'_>> {
                 "property '{name}' is unknown for Azure Blob Storage; known are azure.endpoint, azure.account_name, \
                  azure.account_key and azure.sas_token"
             ))
+            .with_reason(coffer_stdx::error::Reason::UnknownProperty)
         })?;
         if given.insert(property, value).is_some_and(|other| other != value) {
             return Err(Error::invalid(format!(

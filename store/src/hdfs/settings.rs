@@ -203,7 +203,8 @@ impl RepositoryProperties {
                 return Err(Error::invalid(format!(
                     "property '{name}' is unknown for location '{location}'; known are username, kerberos_principal, \
                      kerberos_keytab, kerberos_keytab_content and Hadoop's own: dfs.*, hadoop.*, fs.*, ipc.*"
-                )));
+                ))
+                .with_reason(coffer_stdx::error::Reason::UnknownProperty));
             }
         };
         if value.is_empty() {

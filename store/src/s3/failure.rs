@@ -7,10 +7,12 @@ use super::transport::proxy_variable;
 use crate::gateway;
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
+use aws_sdk_s3::operation::head_object::HeadObjectError;
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
 use coffer_proto::trust::Refusal;
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
+use std::any::TypeId;
 use std::error::Error as StdError;
 use std::time::{Duration, SystemTime};
 
@@ -127,8 +129,10 @@ impl Request {
             self.advice(kind, if kind == ErrorKind::Denied && said.contains(" kms:") { "KMS." } else { &code }, &told);
         let message = format!("{}: endpoint {} answered {status}: {cause}", self.doing, self.endpoint);
         let untold = code.is_empty() && said.is_empty() && (300..404).contains(&status);
-        let reason = (status == 429 || code.starts_with("SlowDown") || code.starts_with("Throttling"))
-            .then_some(Reason::Throttled);
+        // The answer to HEAD has no body that could say SlowDown.
+        let is_slow_down =
+            code.starts_with("SlowDown") || status == 503 && TypeId::of::<E>() == TypeId::of::<HeadObjectError>();
+        let reason = (status == 429 || is_slow_down || code.starts_with("Throttling")).then_some(Reason::Throttled);
         Failure { error: explained(kind, message, &advice).with_reason(reason), code, lacks_reason: untold }
     }
 

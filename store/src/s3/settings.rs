@@ -232,7 +232,8 @@ fn refuse_unknown(spec: &StorageSpec) -> Result<()> {
         "property '{key}' is unknown for location '{}'; the usual ones are s3.endpoint, s3.region, s3.access_key, \
          s3.secret_key, s3.session_token and use_path_style, and store/S3.md lists all",
         spec.location
-    )))
+    ))
+    .with_reason(coffer_stdx::error::Reason::UnknownProperty))
 }
 
 /// Looks up a property under any of its names. Fails if two names give different values.

@@ -3,34 +3,28 @@
 use crate::every_day::cofferctl;
 use crate::incremental_support::{Site, TIMEOUT};
 use anyhow::{Result, ensure};
-use coffer_tests::{Cluster, Outcome, eventually};
-use serde_json::Value;
+use coffer_tests::{Cluster, Outcome, advice, eventually};
 
 const WAIT: &str = "PROPERTIES ('wait' = 'true')";
 
 /// Waits until `status` has just one problem, which explains these causes. Returns its screen, which must fit a terminal.
 async fn one_problem(cluster: &Cluster, subject: &str, causes: &[&str]) -> Result<String> {
     eventually(&format!("{subject} is the only problem"), TIMEOUT, || async {
-        // Unlike status, this notices at once what was deleted behind the cluster's back.
-        cluster.sql().query("SHOW PROC '/protection'").await?;
-        let report: Value = serde_json::from_str(&cofferctl(cluster, "status --output json").await?.1)?;
-        let [problem] = report["problems"].as_array().map_or(&[][..], Vec::as_slice) else { anyhow::bail!("{report}") };
-        let explains =
-            |cause: &&str| problem["causes"].as_array().is_some_and(|all| all.iter().any(|one| one == cause));
-        ensure!(problem["about"] == subject && causes.iter().all(explains), "{problem}");
+        let all = advice::problems(cluster).await?;
+        let [problem] = &all[..] else { anyhow::bail!("{all:?}") };
+        ensure!(
+            problem["about"] == subject && causes.iter().all(|cause| advice::explains(problem, cause)),
+            "{problem}"
+        );
         Ok(())
     })
     .await?;
-    let screen = cofferctl(cluster, "status").await?.1;
-    ensure!(screen.lines().map(|line| line.chars().count().div_ceil(100).max(1)).sum::<usize>() <= 30, "{screen}");
-    Ok(screen)
+    advice::screen(cluster).await
 }
 
 /// Runs the statements on the screen once, as they stand, and waits until all is well.
-pub(crate) async fn follow(cluster: &Cluster, screen: &str) -> Outcome {
-    for step in screen.lines().filter(|line| line.starts_with("        ") && line.ends_with(';')) {
-        cluster.sql().query(step).await?;
-    }
+async fn follow(cluster: &Cluster, screen: &str) -> Outcome {
+    advice::run_steps(cluster, screen).await?;
     eventually("status says Yes", TIMEOUT, || async {
         let (code, now) = cofferctl(cluster, "status").await?;
         ensure!(code == Some(0), "{now}\nafter the steps of\n{screen}");
@@ -55,7 +49,8 @@ async fn the_steps_for_missing_cancelled_paused_and_damaged_backups_work() -> Ou
     db.start_paused("cancelled", "UPLOADING").await?;
     db.run("CANCEL BACKUP FROM d").await?;
     site.resume()?;
-    let screen = cofferctl(cluster, "status").await?.1;
+    advice::reported(cluster, "CANCELLED").await?;
+    let screen = advice::reported(cluster, "INCOMPLETE").await?;
     ensure!(screen.contains("did not finish") && screen.contains("not backed up since"), "{screen}");
     follow(cluster, &screen).await?;
 
@@ -76,6 +71,7 @@ async fn the_steps_for_missing_cancelled_paused_and_damaged_backups_work() -> Ou
     db.run("ALTER BACKUP SCHEDULE s SET ('drill_every' = '1 DAY')").await?;
     let screen = one_problem(cluster, "repository d", &["DAMAGED", "FAILING"]).await?;
     ensure!(screen.contains(&format!("{label} of database d")), "{screen}");
+    assert_eq!(db.protection().await?.get("DamagedSnapshots"), "1");
     follow(cluster, &screen).await?;
     let drills = db.sql().query("SHOW PROC '/jobs/list/kind=drill/database=d'").await?;
     assert_eq!(drills.len(), 2, "{drills:?}");
@@ -109,4 +105,29 @@ async fn an_unmounted_repository_and_a_dead_backend_are_one_problem_each() -> Ou
     let screen = one_problem(cluster, &format!("backend {}", backend.grpc), &["UNAVAILABLE"]).await?;
     backend.start()?;
     follow(cluster, &screen).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_steps_for_a_wrong_clock_work() -> Outcome {
+    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    ensure!(std::fs::exists(&library)?, "{library} is missing: run tests/install");
+    let offset = tempfile::NamedTempFile::new()?;
+    let set_clock = |text: &str| coffer_stdx::fsx::write_durably(offset.path(), text.as_bytes());
+    set_clock("+0d")?;
+    let builder = Cluster::builder().brokers(0).variable("LD_PRELOAD", library).variable("DONT_FAKE_MONOTONIC", "1");
+    let builder = builder.variable("FAKETIME_TIMESTAMP_FILE", offset.path()).variable("FAKETIME_CACHE_DURATION", "1");
+    let site = Site::start(builder).await?;
+    let (mut db, cluster) = (site.database("d").await?, &site.cluster);
+    db.load("t", 1).await?;
+
+    set_clock("+40d")?;
+    ensure!(advice::reported(cluster, "CLOCK").await?.contains("Check the time on every frontend"));
+    db.run(&format!("BACKUP SNAPSHOT d.misdated TO d {WAIT}")).await?;
+    set_clock("+0d")?;
+    let screen = eventually("the backup is known to be misdated", TIMEOUT, || async {
+        let screen = advice::reported(cluster, "CLOCK").await?;
+        ensure!(screen.contains("A wrong clock dated the newest backup"), "{screen}");
+        Ok(screen)
+    });
+    follow(cluster, &screen.await?).await
 }

@@ -176,6 +176,8 @@ async fn a_duplicate_table_takes_any_delete_and_only_its_history_has_the_conditi
         db.run(&format!("DELETE FROM u {clause} WHERE {condition}")).await?;
         assert_eq!(db.sql().query("SHOW HISTORY FROM u").await?[0].get("Condition"), condition);
     }
+    let history = db.sql().query("SHOW HISTORY FROM u").await?;
+    assert_eq!(Vec::from_iter(history[2..4].iter().map(|row| row.get("Deleted"))), ["1", "2"]);
     let rows = db.sql().table("SELECT k, coalesce(a, 0) AS v FROM u ORDER BY k, v").await?;
     assert_eq!(rows, [["1", "0"], ["1", "8"], ["1", "8"], ["2000", "9"]]);
     let moment = db.moment().await?;

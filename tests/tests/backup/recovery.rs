@@ -4,7 +4,7 @@ use crate::incremental_support::{COMPACTION_ROWSETS, Database, FORCE_DOWNLOAD, S
 use anyhow::{Context, Result, ensure};
 use coffer_tests::http::{StreamLoad, end_load};
 use coffer_tests::mysql::Row;
-use coffer_tests::{Cluster, Outcome, eventually};
+use coffer_tests::{Cluster, Outcome, advice, eventually};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -95,11 +95,15 @@ async fn set_aside_rows_are_reported_until_they_are_loaded_once_or_dismissed() -
     }
     assert_eq!(db.sql().query("DISMISS SET ASIDE ROWS FOR TABLE t").await?.len(), 1);
     let loaded = db.sql().query("RECOVER SET ASIDE ROWS FOR DATABASE d").await?;
-    assert!(loaded.len() == 1 && loaded[0].get("Detail").contains("Deletions"), "{loaded:?}");
+    assert!(
+        loaded.len() == 1 && loaded[0].get("Detail").ends_with("They removed the rows WHERE `k` = '4'"),
+        "{loaded:?}"
+    );
     assert_eq!(db.sql().table("SELECT * FROM u_set_aside ORDER BY k").await?, [["2", "20", "7"], ["3", "30", "8"]]);
     assert!(warns(&db).await?, "the table of the later database is left");
-    let later = db.sql().query("RECOVER SET ASIDE ROWS").await?.remove(0);
-    assert_eq!(db.sql().table(&format!("SELECT * FROM {}", later.get("NewTable"))).await?, [["5"]]);
+    advice::clears(&site.cluster, &advice::reported(&site.cluster, "SET_ASIDE").await?, "SET_ASIDE").await?;
+    let later = db.sql().scalar("SHOW TABLES FROM set_aside").await?;
+    assert_eq!(db.sql().table(&format!("SELECT * FROM set_aside.{later}")).await?, [["5"]]);
 
     db.run("DROP TABLE u_set_aside FORCE").await?;
     site.cluster.crash("fe-1").await?;

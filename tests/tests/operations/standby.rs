@@ -7,5 +7,6 @@ mod failover;
 mod follow;
 mod identity;
 mod many;
+mod odd_names;
 mod pair;
 mod roles;

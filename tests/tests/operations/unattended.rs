@@ -4,7 +4,7 @@ use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::{self, StreamLoad};
 use coffer_tests::mysql::Row;
 use coffer_tests::node::program;
-use coffer_tests::{Cluster, Outcome, Sql, eventually};
+use coffer_tests::{Cluster, Outcome, Sql, advice, eventually};
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -74,6 +74,7 @@ async fn a_stalled_schedule_is_reported_everywhere_and_gives_way() -> Outcome {
     {
         assert!(metrics.contains(line), "{line} in {metrics}");
     }
+    let screen = advice::reported(&cluster, "STALLED").await?;
     let said = doctor(&cluster).await?;
     assert!(said.lines().count() == 1 && said.contains("repository far"), "{said}");
 
@@ -88,8 +89,7 @@ async fn a_stalled_schedule_is_reported_everywhere_and_gives_way() -> Outcome {
     std::fs::remove_dir_all(&mount)?;
     std::fs::rename(&away, &mount)?;
     assert_eq!(until(&cluster, offsite, "LastSnapshot", "offsite").await?.get("LastError"), "NULL");
-    // Any change to a repository repeats its check, which otherwise runs once a minute.
-    sql.run(&format!("ALTER REPOSITORY far {SLOW}")).await?;
+    advice::clears(&cluster, &screen, "STALLED").await?;
     assert_eq!(until(&cluster, PROTECTION, "Status", "OK").await?.get("Cause"), "");
     assert_eq!(doctor(&cluster).await?, "");
     Ok(())

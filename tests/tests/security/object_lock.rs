@@ -4,7 +4,7 @@ use anyhow::Context;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::s3::S3;
-use coffer_tests::{Cluster, Outcome, Sql, eventually};
+use coffer_tests::{Cluster, Outcome, Sql, advice, eventually};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::process::Command;
@@ -400,7 +400,7 @@ async fn the_archive_is_locked_and_so_is_its_snapshot() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_policy_binds_writers_without_properties_until_it_is_altered() -> Outcome {
     let Some(bucket) = Bucket::of("the_policy_binds_writers") else { return Ok(()) };
-    let (_cluster, mut sql) = loaded().await?;
+    let (cluster, mut sql) = loaded().await?;
     sql.run(&bucket.repository("S3", "'object_lock.retention' = '1h',")).await?;
     back_up(&mut sql, "one").await?;
     let attach = bucket.repository("S3", "");
@@ -422,6 +422,12 @@ async fn the_policy_binds_writers_without_properties_until_it_is_altered() -> Ou
         let lock = bucket.curl(&format!("/{info}?retention="), &[]).await?;
         let health = sql.query("SHOW PROC '/protection'").await?.remove(0);
         assert_eq!((lock.contains("GOVERNANCE"), health.get("Status")), (is_locked, status), "{label}: {health:?}");
+        if label == "shorter" {
+            let screen = advice::reported(&cluster, "UNLOCKED").await?;
+            assert!(screen.contains("set object_lock.retention with ALTER REPOSITORY"), "{screen}");
+            sql.run("ALTER REPOSITORY r SET PROPERTIES ('object_lock.retention' = '1h')").await?;
+            advice::clears(&cluster, &screen, "UNLOCKED").await?;
+        }
     }
     let weakened = sql.query("SHOW BACKUP LOG ON r WHERE Weakens = 'true'").await?;
     assert!(weakened.len() == 1 && weakened[0].get("Detail").contains("(1h, governance) to none"), "{weakened:?}");

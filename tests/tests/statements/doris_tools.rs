@@ -64,3 +64,37 @@ async fn the_show_dialect_is_global_and_survives_failover() -> Outcome {
     assert_eq!(sql.scalar("SELECT @@show_dialect").await?, "doris");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_account_has_a_default_dialect_that_cofferctl_ignores() -> Outcome {
+    let cluster = Cluster::builder().brokers(0).start().await?;
+    let (mut root, login) = (cluster.sql(), || cluster.sql().as_user("nightly", ""));
+    root.run("CREATE USER nightly").await?;
+    assert_eq!(login().error("SET PROPERTY FOR root 'show_dialect' = 'doris_exact'").await?.code, 1227);
+    assert_eq!(login().error("SET PROPERTY 'show_dialect' = 'oracle'").await?.code, 1231);
+    assert_eq!(login().error("SET PROPERTY 'max_user_connections' = '5'").await?.code, 1235);
+    assert_eq!(root.error("SET PROPERTY FOR nobody 'show_dialect' = 'doris'").await?.code, 1396);
+    login().run("SET PROPERTY 'show_dialect' = 'doris_exact'").await?;
+    assert_eq!(login().scalar("SELECT @@show_dialect").await?, "doris_exact");
+    assert_eq!(cluster.sql().scalar("SELECT @@show_dialect").await?, "doris");
+    root.run("DROP USER nightly").await?;
+    root.run("CREATE USER nightly").await?;
+    assert_eq!(login().scalar("SELECT @@show_dialect").await?, "doris");
+
+    root.run("CREATE DATABASE d").await?;
+    root.run("CREATE TABLE d.t AS SELECT 1 AS k").await?;
+    root.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION '{}'", cluster.location("r"))).await?;
+    root.query("BACKUP SNAPSHOT d.s TO r PROPERTIES ('wait' = 'true')").await?;
+    let report = || async {
+        let mut command = tokio::process::Command::new(coffer_tests::node::program("cofferctl")?);
+        let arguments = ["verify", "--repository", "r", "--label", "s", "--mysql", &cluster.frontend().mysql];
+        anyhow::Ok(command.args(arguments).output().await?)
+    };
+    root.run("SET PROPERTY 'show_dialect' = 'doris_exact'").await?;
+    assert_eq!(cluster.sql().table("SHOW SNAPSHOT ON r").await?[0].last().unwrap(), "OK");
+    let verified = report().await?;
+    assert!(verified.status.success(), "{verified:?}");
+    root.run("SET PROPERTY 'show_dialect' = ''").await?;
+    assert_eq!(cluster.sql().scalar("SELECT @@show_dialect").await?, "doris");
+    Ok(())
+}

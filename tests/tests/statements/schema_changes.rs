@@ -369,8 +369,10 @@ async fn an_old_partition_gets_the_later_changes_of_its_table_and_another_table_
     sql.query("VERIFY SNAPSHOT again ON r PROPERTIES ('mode' = 'restore', 'wait' = 'true')").await?;
 
     // The numbers of columns are those of Doris.
-    let mut script = cluster.sql();
-    script.run("SET show_dialect = doris_exact").await?;
+    sql.run("CREATE USER nightly").await?;
+    sql.run("GRANT ADMIN_PRIV ON *.* TO nightly").await?;
+    sql.run("SET PROPERTY FOR 'nightly' 'show_dialect' = 'doris_exact'").await?;
+    let mut script = cluster.sql().as_user("nightly", "");
     let details = format!("SNAPSHOT ON r WHERE SNAPSHOT = 'cold' AND TIMESTAMP = '{cold}'");
     for (show, width) in [
         ("BACKUP FROM d", 14),
@@ -382,6 +384,21 @@ async fn an_old_partition_gets_the_later_changes_of_its_table_and_another_table_
     ] {
         assert_eq!(script.table(&format!("SHOW {show}")).await?[0].len(), width, "{show}");
     }
+
+    // A table that a restore has created continues the backed-up one.
+    sql.query(&restore("d", "cold", "ON (t AS twin)", &cold, ", 'wait' = 'true'")).await?;
+    sql.run("ALTER TABLE d.twin ADD COLUMN y INT MAX").await?;
+    sql.run("ALTER TABLE d.twin DROP PARTITION old FORCE").await?;
+    sql.query(&restore("d", "cold", "ON (t PARTITION (old) AS twin)", &cold, ", 'wait' = 'true'")).await?;
+    assert_eq!(line(&mut sql, "SELECT * FROM d.twin").await?, "1,3,c,6,NULL");
+
+    // Two columns swap their names and places, so that the definition looks as it did.
+    let swapped = backup(&mut sql, "swapped", "ON (twin PARTITION (old))").await?;
+    for change in ["RENAME COLUMN x z", "RENAME COLUMN y x", "RENAME COLUMN z y", "MODIFY COLUMN x INT MAX AFTER s"] {
+        sql.run(&format!("ALTER TABLE d.twin {change}")).await?;
+    }
+    sql.query(&restore("d", "swapped", "ON (twin PARTITION (old))", &swapped, ", 'wait' = 'true'")).await?;
+    assert_eq!(line(&mut sql, "SELECT x, y FROM d.twin").await?, "NULL,6");
 
     sql.run(&create("e.t", ", y INT MAX DEFAULT '9'")).await?;
     let refusal = sql.error(&restore("e", "cold", "ON (t PARTITION (old))", &cold, "")).await?.message;

@@ -210,3 +210,21 @@ async fn a_long_insert_takes_little_memory_and_stays_one_statement() -> Outcome 
     assert_eq!(counts, [["200002", "20000100000", "1", "1"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_texts_have_limits() -> Outcome {
+    let (_cluster, mut sql) = start(256).await?;
+    let long = "x".repeat((64 << 10) + 1);
+    sql.run("CREATE USER u").await?;
+    for statement in [
+        format!("CREATE VIEW v COMMENT '{long}' AS SELECT 1 AS a"),
+        format!("CREATE VIEW v (a COMMENT '{long}') AS SELECT 1"),
+        format!("CREATE TABLE t (k INT, s STRING DEFAULT '{long}')"),
+        format!("ALTER TABLE n ADD COLUMN s STRING DEFAULT '{long}'"),
+        format!("GRANT SELECT_PRIV ON d.{long} TO u"),
+        format!("GRANT SELECT_PRIV ON {long}.* TO u"),
+    ] {
+        refused(&mut sql, &statement, "is too long: the limit is").await?;
+    }
+    Ok(())
+}

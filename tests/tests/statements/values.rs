@@ -174,3 +174,16 @@ async fn casts_in_loads(cluster: &Cluster, sql: &mut Sql) -> Outcome {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_decimal_becomes_the_nearest_double() -> coffer_tests::Outcome {
+    let cluster = coffer_tests::Cluster::builder().brokers(0).start().await?;
+    cluster.sql().run("CREATE DATABASE d").await?;
+    let mut sql = cluster.sql().in_database("d");
+    sql.run("CREATE TABLE t (k INT, wide DECIMAL(38,18), narrow DECIMAL(18,2), f DOUBLE)").await?;
+    let row = |k: u32| format!("({k}, {0}, {0}, '{0}')", format_args!("{}.{:02}", 500 + k, k * 43 % 100));
+    sql.run(&format!("INSERT INTO t VALUES {}", Vec::from_iter((0..200).map(row)).join(", "))).await?;
+    let equal = "SELECT count(*) FROM t WHERE CAST(wide AS DOUBLE) = f AND wide = f AND narrow = f";
+    assert_eq!(sql.scalar(equal).await?, "200");
+    Ok(())
+}

@@ -426,3 +426,22 @@ fn example_configurations_list_every_option() {
     }
     none(&faults);
 }
+
+/// A test names a cause when it waits for the problem whose advice it then follows.
+#[test]
+fn every_cause_of_health_has_a_test_of_its_advice() {
+    let causes = read(&root().join("fe/backup/src/status/cause.rs"));
+    let arms = causes.lines().filter(|line| line.trim_start().starts_with("Cause::"));
+    let names =
+        Vec::from_iter(arms.filter_map(|line| line.split_once("=> ")).map(|(_, name)| name.trim_end_matches(',')));
+    assert!(names.contains(&"\"DAMAGED\""), "the causes have moved: {names:?}");
+    let places = ["tests/tests", "fe/backup/src/status/problems/tests.rs"].map(|place| root().join(place));
+    let files = sources().into_iter().filter(|path| places.iter().any(|place| path.starts_with(place)));
+    let tests = String::from_iter(files.map(|path| read(&path)));
+    let calls = ["advice::reported(", "one_problem(cluster", "resolve(cluster", "problem.causes"];
+    let is_tested =
+        |name: &str| tests.lines().any(|line| line.contains(name) && calls.iter().any(|call| line.contains(call)));
+    none(&Vec::from_iter(
+        names.iter().filter(|name| !is_tested(name)).map(|name| format!("no test follows the advice for {name}")),
+    ));
+}

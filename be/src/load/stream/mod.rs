@@ -21,6 +21,7 @@ pub mod intake;
 pub mod json;
 mod json_syntax;
 pub mod options;
+mod padded_names;
 mod pages;
 #[cfg(test)]
 mod parquet_tests;

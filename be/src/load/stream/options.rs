@@ -357,9 +357,9 @@ pub(crate) fn assigned(text: &str, names: &[String]) -> Result<Assigned> {
 
 fn parse_names(header: &'static str, list: &str) -> Result<Vec<String>> {
     let mut words = Words::new(header, list);
-    let mut names = vec![words.name()?];
+    let mut names = vec![words.name()?.trim_end().to_owned()];
     while words.eat_sign(",") {
-        names.push(words.name()?);
+        names.push(words.name()?.trim_end().to_owned());
     }
     if words.at_end() { Ok(names) } else { Err(words.unexpected("a comma")) }
 }

@@ -175,7 +175,8 @@ async fn load(
     reply: &mut Reply,
 ) -> Result<Written> {
     let mut coordinator = Coordinator::new(&deps.load, plan, &request.options.partitions)?;
-    let counts = read_file(&deps.load, &mut coordinator, &request.options, extras, intake).await?;
+    let options = super::padded_names::resolve(&request.options, coordinator.schema());
+    let counts = read_file(&deps.load, &mut coordinator, &options, extras, intake).await?;
     let filtered = counts.rejects.count();
     (reply.number_total_rows, reply.number_filtered_rows) = (counts.total, filtered);
     reply.number_unselected_rows = counts.unselected;

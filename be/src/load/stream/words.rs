@@ -45,7 +45,8 @@ impl<'a> Words<'a> {
     /// Read a name, optionally in backticks.
     pub fn name(&mut self) -> Result<String> {
         if let Some((name, after)) = self.rest.strip_prefix('`').and_then(|rest| rest.split_once('`')) {
-            let name = name.trim();
+            // A column's name can end with a space, but not begin with one.
+            let name = name.trim_start();
             if name.is_empty() {
                 return Err(self.unexpected("a name"));
             }

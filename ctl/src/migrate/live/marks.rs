@@ -34,6 +34,8 @@ pub(super) const MOVED_SNAPSHOT: &str = "cofferctl.moved_snapshot";
 /// On the source, from the write pause on: the target's address, and the database that coordinates the cutover.
 pub(super) const MOVED_ADDRESS: &str = "cofferctl.moved_address";
 pub(super) const MOVED_WITH: &str = "cofferctl.moved_with";
+/// On the source, during the write pause: the options that a repetition of the cutover needs, for `cofferctl status`.
+pub(super) const MOVED_OPTIONS: &str = "cofferctl.moved_options";
 
 /// Whether the target's snapshot differs from the one it held when the cutover committed, as after a metadata recovery.
 pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool {
@@ -143,6 +145,7 @@ pub(super) fn resume(source: &Properties, to: Phase, run: &str) -> Change {
             (MOVED_SNAPSHOT, ""),
             (MOVED_ADDRESS, ""),
             (MOVED_WITH, ""),
+            (MOVED_OPTIONS, ""),
         ],
     );
     if phase(source).0 == Phase::Paused && !is_on(source, WAS_READ_ONLY) {
@@ -163,6 +166,7 @@ pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Cha
         (MOVED_TO, get(target, MIGRATION)),
         (MOVED_SNAPSHOT, get(target, STANDBY_SNAPSHOT)),
         (WAS_READ_ONLY, ""),
+        (MOVED_OPTIONS, ""),
         (&*standby_key(target), ""),
     ];
     Change::new(source, &[CUTOVER, READ_ONLY, MOVED_WITH], &set)

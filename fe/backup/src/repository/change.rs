@@ -7,7 +7,7 @@
 //! DROP only unregisters the repository and leaves its files. Secrets are encrypted before they enter the Raft log.
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, take_delete_if_exists, translated};
-use super::protection::{check_exposure, check_lock, check_names, key_file_warning, take_credential};
+use super::protection::{check_exposure, check_lock, check_names, take_credential, typing_warning};
 use super::weakening::locks;
 use super::{exposure, folder, overlap, store, weakening};
 use crate::context::Context;
@@ -86,7 +86,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
     };
     let mut warnings = unused_property_warnings(&wanted.location, &wanted.properties);
     warnings.extend(hours_without_limit(&wanted, wanted.limits.unwrap_or_default()));
-    warnings.extend(nested.into_iter().chain(key_file_warning(&wanted.properties, &credential)));
+    warnings.extend(nested.into_iter().chain(typing_warning(&wanted.properties, &credential)));
     warnings.extend(open.passphrase_warning());
 
     let tried = within("it", async { Ok(open.try_storage(!wanted.read_only).await) }).await;
@@ -284,7 +284,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     check_properties(&properties)?;
     add_implied(context, &repository, &mut properties);
     let mut warnings = unused_property_warnings(&repository.location, &properties);
-    warnings.extend(key_file_warning(&properties, &credential));
+    warnings.extend(typing_warning(&properties, &credential));
     let rekeys = !matches!(credential, Credential::None);
     if rekeys {
         if !repository.properties.contains_key(CIPHER) {

@@ -58,9 +58,12 @@ pub(super) async fn take_credential(properties: &mut Properties) -> Result<Crede
     }
 }
 
-/// A warning if the key file contains characters that are invisible in an editor.
-pub(super) fn key_file_warning(properties: &Properties, credential: &Credential) -> Option<String> {
-    let (path, hazard) = (properties.get(KEY_FILE)?, credential.typing_hazard()?);
+/// A warning if the passphrase or key file contains characters that are easily overlooked.
+pub(super) fn typing_warning(properties: &Properties, credential: &Credential) -> Option<String> {
+    let hazard = credential.typing_hazard()?;
+    let Some(path) = properties.get(KEY_FILE) else {
+        return Some(format!("The passphrase {hazard}, and every byte of it counts. Record it exactly like that"));
+    };
     Some(format!(
         "The content of the key file '{path}' {hazard}, and every byte of it counts. Keep an exact copy of the file, because \
          typing the text as it looks may not unlock the repository"

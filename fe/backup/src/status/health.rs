@@ -108,6 +108,15 @@ impl Monitor {
         problems::list(state, health, &Outages::observe(context, state, damaged), now_ms())
     }
 
+    /// How many damaged snapshots each database has, by its name. `None` if a repository has more than are looked up.
+    pub fn damaged_snapshots(&self) -> Option<BTreeMap<String, usize>> {
+        let (damaged, mut counts) = (self.damaged.lock().unwrap_or_else(PoisonError::into_inner), BTreeMap::new());
+        for database in damaged.values().flatten().filter_map(|one| one.database.clone()) {
+            *counts.entry(database).or_default() += 1;
+        }
+        damaged.values().all(|all| all.len() < super::newest::MAX_NAMED_SNAPSHOTS).then_some(counts)
+    }
+
     /// The age of the oldest lookup that a report on `state` would use; `None` before the first.
     pub fn lookup_age(&self, state: &State) -> Option<Duration> {
         self.lookups()

@@ -13,7 +13,9 @@ const ALLOWED_INTERVALS: u64 = 3;
 const MIN_ALLOWED_LAG_S: u64 = 300;
 /// The allowed lag until two passes have shown the interval.
 const FIRST_ALLOWED_LAG_S: u64 = 3_600;
-const MAX_NAMED_DATABASES: usize = 10;
+/// What `cofferctl` records on a source: the phase and run of a cutover, and its options other than addresses and names.
+const CUTOVER: &str = "cofferctl.cutover";
+const MOVED_OPTIONS: &str = "cofferctl.moved_options";
 /// On a source, followed by a migration's id: the timestamp that its standby has reached, and the standby's address.
 const STANDBY_PREFIX: &str = "cofferctl.standby.";
 /// On a standby: the timestamp at which its migration began.
@@ -117,19 +119,26 @@ pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<F
 fn cutover_command(state: &State, database: &Database, target: &str) -> String {
     let last = state.backups.values().rev().find(|job| job.db == database.id && job.is_for_migration());
     let repository = last.and_then(|job| state.repositories.get(&job.repository)).map_or("REPOSITORY", |one| &one.name);
-    let together = state
-        .databases
-        .values()
-        .filter(|one| matches!(Role::of(&one.properties), Some(Role::Moving(to)) if to == target));
-    let mut options =
-        Vec::from_iter(together.take(MAX_NAMED_DATABASES + 1).map(|one| format!("--database {}", one.name)));
-    if options.len() > MAX_NAMED_DATABASES {
-        options = vec!["(--all-databases, or the same --database options)".to_owned()];
+    // Whoever may alter the database can set its properties, and an operator pastes this command into a shell.
+    let is_plain = |text: &&str| text.chars().all(|letter| letter.is_alphanumeric() || " -_.:,[]".contains(letter));
+    let recorded = database.properties.get(MOVED_OPTIONS).map(String::as_str).filter(is_plain);
+    let mut options = Vec::from_iter(recorded.map(str::to_owned));
+    if !recorded.is_some_and(|text| text.contains("--all-databases")) {
+        let together = state.databases.values().filter(|one| {
+            one.id == database.id || cutover_run(one).is_some() && cutover_run(one) == cutover_run(database)
+        });
+        options.extend(together.map(|one| format!("--database {}", one.name)));
     }
+    let target = Some(target).filter(is_plain).unwrap_or("<target>");
     format!(
         "cofferctl migrate --cutover --from THIS_CLUSTER --to {target} --repository {repository} {}",
         options.join(" ")
     )
+}
+
+/// The id of the last process that has begun to cut the database over.
+fn cutover_run(database: &Database) -> Option<&str> {
+    Some(database.properties.get(CUTOVER)?.split_once(' ')?.1)
 }
 
 /// The partitions of a standby whose rows differed from the source's.

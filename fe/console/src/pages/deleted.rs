@@ -43,9 +43,8 @@ async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
     };
     let at_ms = format::parse_time_ms(visit.fields.required("time")?).ok_or_else(unknown)?;
     let deletion = Deletion::new(database, table, at_ms);
-    let [history, columns, definition] = deletion.facts();
-    let (history, columns, definition) =
-        tokio::try_join!(visit.read(&history), visit.read(&columns), visit.read(&definition))?;
+    let [history, columns, model] = deletion.facts();
+    let (history, columns, model) = tokio::try_join!(visit.read(&history), visit.read(&columns), visit.read(&model))?;
     let mut later = history.rows();
     let delete = later
         .next_back()
@@ -54,7 +53,7 @@ async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
     if later.iter().any(|row| row.get("Label") == deletion.label()) {
         return Ok(Some((None, html! { p.verdict.good { "The rows of this DELETE have been put back." } })));
     }
-    let identity = Identity::of(&columns, definition.rows().next().map_or("", |row| row.get("Create Table")));
+    let identity = Identity::of(&columns, model.rows().next().ok_or_else(unknown)?.get("TABLE_MODEL"));
     let Some(counts) = visit.wait(visit.start(&deletion.counts(&identity))?).await.transpose()? else {
         return Ok(None);
     };

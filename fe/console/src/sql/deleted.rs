@@ -10,12 +10,17 @@ use coffer_mysql::{quote, quote_identifier as name};
 /// Types that cannot be compared as they are.
 const COMPOUND_TYPES: [&str; 5] = ["array", "map", "struct", "json", "variant"];
 
+/// Longer chains of conditions are put in parentheses, so that a wide table stays within the limit of an expression's depth.
+const MAX_CHAIN: usize = 64;
+
 pub(crate) struct Deletion {
     table: String,
+    /// The condition for its row in `information_schema`.
+    is_table: String,
     at_ms: i64,
 }
 
-/// How to recognise a row, from DESCRIBE and SHOW CREATE TABLE.
+/// How to recognise a row, from DESCRIBE and the table's model.
 pub(crate) struct Identity {
     /// Each column's name, and whether it is compared as text.
     columns: Vec<(String, bool)>,
@@ -26,10 +31,10 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    pub(crate) fn of(described: &Table, definition: &str) -> Identity {
-        let is = |model: &str| definition.lines().any(|line| line.starts_with(model));
-        let is_unique = is("UNIQUE KEY") || is("PRIMARY KEY");
-        let has_key = is_unique || is("AGGREGATE KEY");
+    /// `model` is the `TABLE_MODEL` of `information_schema.tables_config`.
+    pub(crate) fn of(described: &Table, model: &str) -> Identity {
+        let is_unique = matches!(model, "UNIQUE_KEYS" | "PRIMARY_KEYS");
+        let has_key = is_unique || model == "AGG_KEYS";
         let compared = described.rows().filter(|row| !has_key || matches!(row.get("Key"), "true" | "YES"));
         let is_compound = |kind: &str| COMPOUND_TYPES.iter().any(|start| kind.to_ascii_lowercase().starts_with(start));
         Identity {
@@ -45,7 +50,11 @@ impl Identity {
             true => format!("CAST({alias}.{column} AS STRING) <=> CAST(earlier.{column} AS STRING)"),
             false => format!("{alias}.{column} <=> earlier.{column}"),
         };
-        Vec::from_iter(self.columns.iter().map(same)).join(" AND ")
+        let all = Vec::from_iter(self.columns.iter().map(same));
+        if all.len() <= MAX_CHAIN {
+            return all.join(" AND ");
+        }
+        Vec::from_iter(all.chunks(MAX_CHAIN).map(|chain| format!("({})", chain.join(" AND ")))).join(" AND ")
     }
 
     fn absent_from(&self, table: &str, alias: &str) -> String {
@@ -64,16 +73,17 @@ fn merged_value(described: Row<'_>) -> String {
 
 impl Deletion {
     pub(crate) fn new(database: &str, table: &str, at_ms: i64) -> Deletion {
-        Deletion { table: format!("{}.{}", name(database), name(table)), at_ms }
+        let is_table = format!("TABLE_SCHEMA = {} AND TABLE_NAME = {}", quote(database), quote(table));
+        Deletion { table: format!("{}.{}", name(database), name(table)), is_table, at_ms }
     }
 
-    /// Its history from the DELETE on, its columns, and its definition.
+    /// Its history from the DELETE on, its columns, and its model.
     pub(crate) fn facts(&self) -> [String; 3] {
         let table = &self.table;
         [
             format!("SHOW HISTORY FROM {table} WHERE Time >= {}", time(self.at_ms)),
             format!("DESCRIBE {table}"),
-            format!("SHOW CREATE TABLE {table}"),
+            format!("SELECT TABLE_MODEL FROM information_schema.tables_config WHERE {}", self.is_table),
         ]
     }
 

@@ -82,7 +82,18 @@ fn drop_user(state: &mut State, name: &AccountName) -> Result<Outcome> {
         return Err(account_failed(ErrorKind::Denied, "DROP USER", &name.to_string(), "this user is built in"));
     }
     state.users.remove(&name.key());
+    state.resilience.account_variables.remove(&name.key());
     Ok(Outcome::Done)
+}
+
+pub(super) fn set_variable(state: &mut State, account: &AccountName, name: &str, value: Option<&str>) -> Result<()> {
+    user(state, account, "SET PROPERTY")?;
+    let all = &mut state.resilience.account_variables;
+    let mut variables = all.get(&account.key()).cloned().unwrap_or_default();
+    variables.remove(name);
+    variables.extend(value.map(|value| (name.to_owned(), value.to_owned())));
+    all.set(account.key(), Some(variables).filter(|variables| !variables.is_empty()));
+    Ok(())
 }
 
 fn roles_exist(state: &State, operation: &str, roles: &BTreeSet<String>) -> Result<()> {

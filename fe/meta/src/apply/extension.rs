@@ -1,8 +1,8 @@
 //! Passes each [`Extension`] and [`UndoChange`] to its subject.
 
 use super::{
-    archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, job, journal,
-    lost_tablets, mirror, recover, recycled_rows, restore, set_aside, successors,
+    account, archive, archive_copy, attachment, backup_log, cluster_recovery, copy, drill, evidence, global, job,
+    journal, lost_tablets, mirror, recover, recycled_rows, restore, set_aside, successors,
 };
 use crate::catalog::history::retention_ms;
 use crate::catalog::migration::FOR_MIGRATION;
@@ -36,7 +36,19 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
             archive_copy::step(state, schedule, target, *db, step, now_ms)
         }
         Extension::Note(Note::MetadataExported) => state.resilience.exported_ms = Some(now_ms),
-        Extension::Note(Note::Condition { transaction, text }) => note_condition(state, *transaction, text),
+        Extension::Note(Note::Condition { transaction, text }) => {
+            if is_journaled(state, *transaction) {
+                state.history.conditions.insert(*transaction, text.clone());
+            }
+        }
+        Extension::Note(Note::Deleted { transaction, rows }) => {
+            if is_journaled(state, *transaction) {
+                state.history.deleted.insert(*transaction, *rows);
+            }
+        }
+        Extension::SetAccountVariable { account, name, value } => {
+            account::set_variable(state, account, name, value.as_deref())?;
+        }
         Extension::Evidence(change) => evidence::change(state, change, now_ms),
         Extension::Log(change) => backup_log::change(state, change, now_ms),
         Extension::SetAside(change) => set_aside::change(state, change)?,
@@ -47,13 +59,11 @@ pub(super) fn change(state: &mut State, change: &Extension, now_ms: u64) -> Resu
     Ok(Outcome::Done)
 }
 
-/// A table without a history keeps no conditions.
-fn note_condition(state: &mut State, id: TransactionId, text: &str) {
+/// Whether the transaction is open, and its table has a history.
+fn is_journaled(state: &State, id: TransactionId) -> bool {
     let load = state.transactions.get(&id).filter(|load| load.state.is_open());
     let table = load.and_then(|load| state.table_by_id(load.db, load.table));
-    if table.is_some_and(|(database, table)| retention_ms(database, table) > 0) {
-        state.history.conditions.insert(id, text.to_owned());
-    }
+    table.is_some_and(|(database, table)| retention_ms(database, table) > 0)
 }
 
 fn migration(state: &mut State, change: &MigrationChange) -> Result<Outcome> {

@@ -49,6 +49,7 @@ mod slow_pass;
 mod standby;
 mod successor_timeout;
 mod successors;
+mod table_origins;
 mod transaction;
 mod verify;
 mod view;

@@ -3,7 +3,7 @@
 use super::catalog::known_database;
 use super::job::{check_state, check_tablets, forget_old_jobs, invalid_transition, unknown};
 use super::job_condition::give_way;
-use super::{cluster_recovery, lost_tablets, mirror, recycle_bin};
+use super::{cluster_recovery, lost_tablets, mirror, recycle_bin, table_origins};
 use crate::catalog::cluster_recovery::{Provenance, RECOVERS_CLUSTER};
 use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
@@ -86,6 +86,7 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
         restored: BTreeMap::new(),
         purged: Vec::new(),
     };
+    table_origins::record(state, &job, &new.targets);
     state.restores.insert(id, job);
     yielding.into_iter().for_each(|backup| give_way(state, backup, id, new.now_ms));
     forget_old_jobs(state, new.db);
@@ -93,10 +94,12 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
 }
 
 /// The request that restores the same as the `ended` job, on the same backends.
-pub(super) fn repetition(ended: &RestoreJob, timeout_s: u64, now_ms: u64) -> NewRestore {
+pub(super) fn repetition(state: &State, ended: &RestoreJob, timeout_s: u64, now_ms: u64) -> NewRestore {
     let targets = ended.targets.iter().map(|target| {
         let sources = (0..).map(TabletId).zip(target.sources.iter().map(|(_, source)| *source)).collect();
-        RestoreTarget { sources, ..with_moved_replicas(ended, target) }
+        let mut again = RestoreTarget { sources, ..with_moved_replicas(ended, target) };
+        again.table.id = target.into.unwrap_or_else(|| table_origins::id_in_snapshot(state, ended, target.table.id));
+        again
     });
     NewRestore {
         db: ended.db,

@@ -188,7 +188,8 @@ fn continue_restore(state: &mut State, id: JobId, now_ms: u64) -> Result<Outcome
     let ended = ended.ok_or_else(|| Error::conflict(format!("job {id} is not being cleaned up")))?;
     let is_replaced = state.restores.range(id..).any(|(other, job)| *other != id && job.db == ended.db);
     if let Some(timeout_s) = take_successor_timeout(state, id).filter(|_| !is_replaced) {
-        match restore::create(state, &restore::repetition(&ended, timeout_s, now_ms)) {
+        let again = restore::repetition(state, &ended, timeout_s, now_ms);
+        match restore::create(state, &again) {
             Ok(_) => set_successor_timeout(state, id, timeout_s),
             Err(refusal) => {
                 let error = state.restores.get_mut(&id).and_then(|job| job.error.as_mut());

@@ -11,7 +11,7 @@ use crate::catalog::map::Map;
 use crate::catalog::migration::Migrations;
 use crate::catalog::schedule::Moved;
 use crate::limits::MAX_SOURCES_WITH_WRONG_ROWS;
-use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use coffer_proto::ids::{DbId, JobId, RepositoryId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -63,6 +63,13 @@ pub struct Extensions {
     /// Empty before feature version 19.
     #[serde(default, skip_serializing_if = "LongJobs::is_unused")]
     pub long_jobs: LongJobs,
+    /// The variables that sessions start with, by account key and lower-case name. Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub account_variables: Map<String, BTreeMap<String, String>>,
+    /// For each table that a restore or a migration has created, the table that it came from: the hash of that table's
+    /// cluster id XOR its id. Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub table_origins: Map<TableId, u64>,
 }
 
 impl Extensions {

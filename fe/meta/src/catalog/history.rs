@@ -53,6 +53,9 @@ pub struct History {
     /// The conditions of the DELETE and UPDATE statements that have yet to take effect.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) conditions: Map<TransactionId, String>,
+    /// How many rows those DELETE statements remove, if they have counted them. Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) deleted: Map<TransactionId, u64>,
     /// For each INSERT OVERWRITE, the recycled copy of each partition. Kept as long as the transaction.
     pub(crate) recycled: Map<TransactionId, BTreeMap<PartitionId, PartitionId>>,
     /// The key column names that a recycled partition's DELETEs use, if TRUNCATE has cleared its table's `had_deletes`.
@@ -175,6 +178,9 @@ pub struct Entry {
     /// The start of the condition of a DELETE or UPDATE. It may name a person, so it never leaves the metadata.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub condition: String,
+    /// The rows that a DELETE removed, if it has counted them. `None` before feature version 20.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<u64>,
 }
 
 /// What something was before a change. `None` means that it did not exist.

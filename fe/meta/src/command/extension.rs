@@ -9,6 +9,7 @@ use super::lost_tablets::{LostChange, SetAsideChange};
 use super::migration::MigrationChange;
 use super::note::Note;
 use super::protection::GlobalRestore;
+use crate::account::AccountName;
 use crate::catalog::cluster_recovery::Takeover;
 use crate::catalog::copy::{CopyProgress, CopySpec};
 use crate::catalog::drill::Drill;
@@ -55,6 +56,12 @@ pub enum Extension {
     SetGlobalVariable {
         name: String,
         value: String,
+    },
+    /// Sets the value that the account's sessions start with. `None` removes it.
+    SetAccountVariable {
+        account: AccountName,
+        name: String,
+        value: Option<String>,
     },
     /// `target` names the repository that the step concerns.
     ArchiveCopy {

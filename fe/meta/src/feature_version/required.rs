@@ -16,7 +16,7 @@ use crate::catalog::schedule::{CONTINUOUS, CONTINUOUS_RETENTION, KEEP_AFTER_LOSS
 use crate::catalog::{database, partition_retention, rate};
 use crate::command::{
     ArchiveStep, Command, DrainChange, Extension, GlobalRestore, LedgerChange, LogChange, MigrationChange, NewRestore,
-    NotificationChange, ScheduleChange, UndoChange,
+    Note, NotificationChange, ScheduleChange, UndoChange,
 };
 use crate::definition::Definition;
 use crate::state::State;
@@ -114,6 +114,7 @@ fn extension_version(change: &Extension) -> u32 {
         Extension::Log(LogChange::Verified { .. } | LogChange::LockPolicy { .. } | LogChange::Locked { .. }) => CLAIMS,
         Extension::ArchiveCopy { .. } | Extension::Log(_) | Extension::Lost(_) => LOSSES,
         Extension::SetAside(_) => CLAIMS,
+        Extension::Note(Note::Deleted { .. }) | Extension::SetAccountVariable { .. } => COMPARISONS,
         Extension::Evidence(_) | Extension::Note(_) => CLAIMS,
         Extension::Migration(MigrationChange::Compared { .. }) => COMPARISONS,
         Extension::Migration(_) => MIGRATIONS,

@@ -174,6 +174,10 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Ex
             Some(Target::Parsed { kind: ColumnType::Float, strict })
         }
         DataType::Float64 if source.is_string() => Some(Target::Parsed { kind: ColumnType::Double, strict }),
+        // Arrow rounds twice if the digits do not fit a DOUBLE.
+        DataType::Float64 if matches!(source, DataType::Decimal128(16.., 1..) | DataType::Decimal256(_, 1..)) => {
+            Some(Target::Parsed { kind: ColumnType::Double, strict })
+        }
         _ if target.is_integer() && source.is_string() => {
             return finish(INTEGER_PART.function().call(vec![expr]), target.clone());
         }
@@ -265,6 +269,11 @@ impl ScalarUDFImpl for Conversion {
             }
             Target::Parsed { kind: ColumnType::Float, strict } if *values.data_type() == DataType::Float64 => {
                 convert::to_float(values, strict)?
+            }
+            Target::Parsed { kind: ColumnType::Double, .. }
+                if matches!(values.data_type(), DataType::Decimal128(..)) =>
+            {
+                Arc::new(convert::to_nearest_double(values))
             }
             Target::Parsed { kind, strict } => column_types::parse(&convert::to_text(values, None)?, kind, strict)?,
             Target::Condition => convert::to_condition(values)?,

@@ -4,6 +4,7 @@ use super::checksum::{ChecksumTable, ConfirmComparison};
 use super::clauses::RowFilter;
 use super::job::PauseJobs;
 use super::{DropSnapshot, Properties, Recover, RestoreLostTablets, SetAsideScope, Statement, TablePartitions};
+use coffer_fe_meta::account::AccountName;
 
 /// Every statement that the frontend runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -76,6 +77,13 @@ pub enum AnyStatement {
     Checksum(Vec<ChecksumTable>),
     /// ADMIN CONFIRM COMPARISON
     ConfirmComparison(ConfirmComparison),
+    /// SET PROPERTY [FOR account] 'show_dialect' = 'value'
+    #[non_exhaustive]
+    SetAccountDialect {
+        /// `None` means the session's own.
+        account: Option<AccountName>,
+        dialect: String,
+    },
 }
 
 impl AnyStatement {
@@ -94,6 +102,7 @@ impl AnyStatement {
             AnyStatement::PauseJobs(_)
             | AnyStatement::AlterJob { .. }
             | AnyStatement::Checksum(_)
+            | AnyStatement::SetAccountDialect { .. }
             | AnyStatement::ConfirmComparison(_)
             | AnyStatement::CompactTable(_)
             | AnyStatement::RecoverSetAside { .. }

@@ -74,7 +74,7 @@ fn users_are_made_changed_and_dropped() {
     syntax(&[
         ("create user", "'"),
         ("alter user a", "'"),
-        ("create user a identified 'x'", "'*XXX"),
+        ("create user a identified 'x'", "*XXX"),
         ("drop role", "'"),
     ]);
 }

@@ -82,7 +82,7 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, name: &s
         "" => monitor.fresh(&backup, &state).await,
         _ => monitor.fresh_of(&backup, &state, state.database(name)?).await,
     };
-    Ok(Answer::Rows(rows(context, &state, &health, Lookups::Current)))
+    Ok(Answer::Rows(with_own_damage(context, rows(context, &state, &health, Lookups::Current))))
 }
 
 /// Like [`show`], but reuses the leader's recent lookups. Adds their age and each database's recovery window.
@@ -114,7 +114,21 @@ pub(in crate::exec) async fn status(context: &Context, session: &Session) -> Res
         ];
         row.extend(added);
     }
-    Ok(Answer::Rows(set))
+    Ok(Answer::Rows(with_own_damage(context, set)))
+}
+
+/// Appends how many of each database's own snapshots are damaged, because `Verdict` counts any damage in its repository.
+fn with_own_damage(context: &Context, mut set: RowSet) -> RowSet {
+    let (counts, causes) =
+        (context.jobs.monitor().damaged_snapshots(), COLUMNS.iter().position(|name| *name == "Cause"));
+    set.columns.push("DamagedSnapshots".to_owned());
+    for row in &mut set.rows {
+        let is_damaged = causes.and_then(|at| row[at].as_ref()).is_some_and(|all| all.contains(Cause::Damaged.name()));
+        let known = counts.as_ref().filter(|counts| !is_damaged || !counts.is_empty());
+        let count = known.zip(row[0].as_ref()).map(|(counts, name)| counts.get(name).copied().unwrap_or(0));
+        row.push(count.map(|count| count.to_string()));
+    }
+    set
 }
 
 /// Checks the repositories that have failed their last check, a schedule or a job, which is otherwise done once a minute. An

@@ -76,14 +76,10 @@ impl Altered<'_> {
     fn check_rows_stay(&self, column: &Column, to: ColumnType) -> Result<()> {
         let (name, from) = (&column.name, column.kind);
         let is = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
-        let hashes_alike = match (from, to) {
-            (ColumnType::Decimal { scale, .. }, ColumnType::Decimal { scale: new, .. }) => scale == new,
-            _ => from != ColumnType::Date,
-        };
         let why = match (is(&self.table.partition_columns), is(&self.table.bucket_columns)) {
             _ if from.arrow() == to.arrow() => return Ok(()),
             (true, _) => "the bounds of its partitions are stored in the old type; copy the rows into a new table",
-            (_, true) if !hashes_alike => "its rows would belong in other buckets; copy them into a new table",
+            (_, true) if !from.hashes_like(to) => "its rows would belong in other buckets; copy them into a new table",
             (_, true) if self.table.group().is_some() => {
                 "the tables of a colocation group share that type; first SET (\"colocate_with\" = \"\")"
             }

@@ -56,6 +56,13 @@ pub(super) fn schema(statement: &CreateTable) -> Result<Schema> {
 /// Validates a column independently of its table.
 pub(super) fn check(column: &Column) -> Result<()> {
     check_type(column)?;
+    if column.default_at(0).is_some_and(|default| default.len() > limits::MAX_TEXT_BYTES) {
+        return Err(Error::limit(format!(
+            "the default of column '{}' is too long: the limit is {} bytes",
+            column.name,
+            limits::MAX_TEXT_BYTES
+        )));
+    }
     check_default(column)?;
     if column.comment.len() > limits::MAX_TEXT_BYTES {
         return Err(Error::limit(format!(

@@ -13,7 +13,7 @@ use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
 /// One for each variant, in their order. Only an executor can find out that `missing` does not exist.
-const STATEMENTS: [&str; 20] = [
+const STATEMENTS: [&str; 21] = [
     "DROP DATABASE missing",
     "SHOW RECOVERY POINTS ON missing",
     "PAUSE COPY ON missing",
@@ -34,6 +34,7 @@ const STATEMENTS: [&str; 20] = [
     "ALTER JOB 7 SET ('timeout' = 'missing')",
     "ADMIN CHECKSUM TABLE missing.t",
     "ADMIN CONFIRM COMPARISON FOR DATABASE missing (1, 'k', 2, '')",
+    "SET PROPERTY FOR missing 'show_dialect' = 'doris'",
 ];
 
 fn leading_name(text: &str) -> String {

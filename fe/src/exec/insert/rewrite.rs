@@ -97,6 +97,9 @@ async fn run(
     };
     let (request, effect) =
         futures::future::try_join(load(context, plan, change.rows, &table.schema, failures), change.effect).await?;
+    if let (Rewrite::Delete(_), Some(rows)) = (statement, effect.affected) {
+        context.loads.note_deleted(TransactionId(request.transaction_id), rows).await?;
+    }
     let visible = context.loads.finish_rewrite(&request, &table, effect.removed, recycles).await?;
     Ok(Committed { transaction: request.transaction_id, rows: effect.affected.unwrap_or(request.rows), visible })
 }

@@ -2,7 +2,7 @@
 
 use super::pair::{Pair, READ_ONLY, attach, is_writable, wait_for_schedules};
 use coffer_tests::mysql::Row;
-use coffer_tests::{Cluster, Outcome};
+use coffer_tests::{Cluster, Outcome, advice};
 
 async fn health(cluster: &Cluster) -> anyhow::Result<Row> {
     Ok(cluster.sql().query("SHOW PROC '/protection/shop'").await?.remove(0))
@@ -55,6 +55,11 @@ async fn passes_protect_nothing_clear_no_warning_and_weaken_nothing() -> Outcome
     for cluster in [&pair.source, &pair.target] {
         assert!(health(cluster).await?.get("Cause").contains("STANDBY_BEHIND"));
     }
+    let screen = advice::reported(&pair.target, "STANDBY_BEHIND").await?;
+    assert!(screen.contains("Start cofferctl migrate --follow"), "{screen}");
+    let mut follower = pair.follow(&["--accounts"])?;
+    advice::clears(&pair.target, &screen, "STANDBY_BEHIND").await?;
+    follower.kill().await?;
     Ok(())
 }
 

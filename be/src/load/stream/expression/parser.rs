@@ -159,7 +159,9 @@ impl Parser<'_> {
         if let Some((_, value)) = self.constants.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name)) {
             return Ok(Part::Value(value.clone().map_or(Value::Null, Value::Text)));
         }
-        match self.names.iter().position(|known| known.eq_ignore_ascii_case(&name)) {
+        let position = |name: &str| self.names.iter().position(|known| known.eq_ignore_ascii_case(name));
+        let loosely = || self.names.iter().position(|known| known.trim_end().eq_ignore_ascii_case(name.trim_end()));
+        match position(&name).or_else(loosely) {
             Some(at) => Ok(Part::Column(at)),
             None if !quoted && BARE.iter().any(|known| known.eq_ignore_ascii_case(&name)) => call(&name, Vec::new()),
             None => {

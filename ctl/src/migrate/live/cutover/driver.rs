@@ -47,7 +47,7 @@ impl<'a> Driver<'a> {
     pub(super) fn add(&mut self, links: Vec<Link>) {
         for link in links {
             self.group.add(&link.request.database, &self.admission.run);
-            self.members.push(Member::new(link));
+            self.members.push(Member::new(link, self.command.args));
         }
     }
 

@@ -2,8 +2,9 @@
 
 use super::machine::Step;
 use super::report::VerifiedPass;
+use crate::cli::MigrateArgs;
 use crate::migrate::live::link::{Link, alter};
-use crate::migrate::live::marks::MOVED_ADDRESS;
+use crate::migrate::live::marks::{MOVED_ADDRESS, MOVED_OPTIONS};
 use crate::migrate::live::verify::{Before, Goal, Verified};
 use coffer_stdx::{Error, Result};
 use std::time::Duration;
@@ -20,11 +21,23 @@ pub(super) struct Member {
     verified: Verified,
     /// What the cutover is waiting for while writes are paused. Used in the `--max-pause` error.
     activity: String,
+    /// The value of [`MOVED_OPTIONS`].
+    options: String,
 }
 
 impl Member {
-    pub(super) fn new(link: Link) -> Member {
-        Member { link, passes: Vec::new(), verified: Verified::default(), activity: String::new() }
+    pub(super) fn new(link: Link, args: &MigrateArgs) -> Member {
+        let mut options = Vec::from_iter(args.to_repository.iter().map(|name| format!("--to-repository {name}")));
+        options.extend(args.is_for_all().then(|| "--all-databases".to_owned()));
+        options.extend(args.accounts.then(|| "--accounts".to_owned()));
+        options.push(format!("--max-pause {}s", args.max_pause.as_millis().div_ceil(1_000)));
+        Member {
+            link,
+            passes: Vec::new(),
+            verified: Verified::default(),
+            activity: String::new(),
+            options: options.join(" "),
+        }
     }
 
     pub(super) fn name(&self) -> &String {
@@ -37,6 +50,7 @@ impl Member {
         let (cluster, change) = match step.clone() {
             Step::Pause(mut change) => {
                 change.set.insert(MOVED_ADDRESS.to_owned(), address);
+                change.set.insert(MOVED_OPTIONS.to_owned(), self.options.clone());
                 (&mut self.link.source, change)
             }
             Step::Resume(change) | Step::Prepare(change) | Step::Commit(change) => (&mut self.link.source, change),

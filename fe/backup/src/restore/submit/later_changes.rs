@@ -2,17 +2,19 @@
 //!
 //! ALTER TABLE rewrites no file, so a table can read all files that it has ever had. The partitions therefore only get
 //! today's definition, like those that RECOVER PARTITION brings back. That needs proof that today's definition descends from
-//! the snapshot's: the same table of the same cluster, and a column history that continues the snapshot's. A metadata
-//! recovery can break the second, by taking the table back to before an ALTER that the snapshot has.
+//! the snapshot's: the backed-up table or one that was restored from it, and a column history that continues the
+//! snapshot's. The second fails if the snapshot has an ALTER that this table has not had.
 //!
 //! A restore of a whole table is left alone, because its user may want a dropped column back.
 
 use super::compare::first_difference;
+use super::donors::cluster_hash;
 use super::properties::{Options, Overwrite};
 use super::select::Selected;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
 use coffer_fe_schema::indexes;
 use coffer_fe_sql::ast::Objects;
 use coffer_fe_sql::quote_identifier as name;
@@ -32,14 +34,23 @@ pub(super) struct Source<'a> {
     pub(super) objects: &'a Objects,
     pub(super) repository: &'a str,
     pub(super) snapshot: &'a SnapshotId,
-    /// Whether this cluster took the snapshot.
-    pub(super) is_own: bool,
+    /// The id of the cluster that took the snapshot.
+    pub(super) cluster_id: &'a str,
     pub(super) extent: Extent,
+}
+
+impl Source<'_> {
+    /// Whether `existing` is the table `saved`, or was created by restoring or migrating it.
+    fn is_same_table(&self, state: &State, saved: &TableMeta, existing: &Table) -> bool {
+        (self.cluster_id == state.cluster_id && saved.id == existing.id.0)
+            || state.extensions().table_origins.get(&existing.id) == Some(&(cluster_hash(self.cluster_id) ^ saved.id))
+    }
 }
 
 /// Gives today's definition to those of the `selected` tables of which only partitions are restored. Returns the warnings.
 pub(super) fn apply(
     selected: &mut [Selected],
+    state: &State,
     database: &Database,
     source: &Source<'_>,
     options: &Options,
@@ -53,8 +64,12 @@ pub(super) fn apply(
         else {
             continue;
         };
-        let Some(difference) = first_difference(existing, &one.table) else { continue };
-        let is_same_table = source.is_own && one.table.id == existing.id.0;
+        let is_same_table = source.is_same_table(state, &one.table, existing);
+        let renaming = || first_renamed(&one.table.schema, &existing.schema).filter(|_| is_same_table);
+        let Some(difference) = first_difference(existing, &one.table).or_else(renaming) else {
+            warnings.extend(re_added(existing, &one.table.schema).filter(|_| is_same_table));
+            continue;
+        };
         let Some(today) =
             as_today(&one.table, existing).filter(|today| is_same_table && first_difference(existing, today).is_none())
         else {
@@ -86,20 +101,38 @@ fn counterpart<'a>(from: &Schema, name: &str, to: &'a Schema) -> Option<&'a Colu
     to.columns.iter().find(|column| to.stored_name(&column.name).eq_ignore_ascii_case(from.stored_name(name)))
 }
 
+/// A column whose values now have another name. After two columns have swapped names, the definition can look unchanged.
+fn first_renamed(old: &Schema, new: &Schema) -> Option<String> {
+    old.columns.iter().find_map(|before| {
+        let after =
+            counterpart(old, &before.name, new).filter(|after| !after.name.eq_ignore_ascii_case(&before.name))?;
+        Some(format!("column '{}' is now called '{}'", before.name, after.name))
+    })
+}
+
+/// A warning for a table that looks as it did, because columns were dropped and added again. That is how one gets them back.
+fn re_added(existing: &Table, old: &Schema) -> Option<String> {
+    let again = old.columns.iter().filter(|column| counterpart(old, &column.name, &existing.schema).is_none());
+    let names = Vec::from_iter(again.map(|column| column.name.clone()));
+    (!names.is_empty()).then(|| {
+        format!(
+            "table '{}' has dropped and added {} since the backup, and the restored partitions get their backed-up values back",
+            existing.name,
+            super::warnings::listed(&names)
+        )
+    })
+}
+
 /// The snapshot's table with the columns and indexes of `existing`. `None` unless ALTER TABLE can have led there.
 fn as_today(saved: &TableMeta, existing: &Table) -> Option<TableMeta> {
     let (old, new) = (&saved.schema, &existing.schema);
-    let is_placing = |column: &Column| {
-        saved.partition_columns.iter().chain(&saved.bucket_columns).any(|name| name.eq_ignore_ascii_case(&column.name))
-    };
     let survives = |before: &Column| match counterpart(old, &before.name, new) {
         None => !before.key && new.past.retired.contains(&old.stored_name(&before.name).to_ascii_lowercase()),
-        // Stored DELETEs name key columns, and another type may put a row into another bucket.
+        // Stored DELETEs name key columns.
         Some(after) => {
-            let is_text = |kind| matches!(kind, ColumnType::Varchar { .. });
             continues(old, before, new, after)
                 && !(saved.had_deletes && before.key && !before.name.eq_ignore_ascii_case(&after.name))
-                && (!is_placing(before) || before.kind == after.kind || is_text(before.kind) && is_text(after.kind))
+                && rows_stay(saved, before, after.kind)
         }
     };
     let is_explained = |after: &Column| {
@@ -108,6 +141,8 @@ fn as_today(saved: &TableMeta, existing: &Table) -> Option<TableMeta> {
     };
     if old.model != new.model
         || old.past.changes > new.past.changes
+        // A column that is added later must not find values of a dropped one in these files.
+        || !old.past.retired.iter().all(|name| new.past.retired.contains(name))
         || !old.columns.iter().all(survives)
         || !new.columns.iter().all(is_explained)
     {
@@ -132,6 +167,13 @@ fn as_today(saved: &TableMeta, existing: &Table) -> Option<TableMeta> {
         properties,
         ..saved.clone()
     })
+}
+
+/// Whether every row still belongs to its partition and bucket once `column` has the type `to`.
+fn rows_stay(saved: &TableMeta, column: &Column, to: ColumnType) -> bool {
+    let is = |names: &[String]| names.iter().any(|name| name.eq_ignore_ascii_case(&column.name));
+    column.kind.arrow() == to.arrow()
+        || !is(&saved.partition_columns) && (!is(&saved.bucket_columns) || column.kind.hashes_like(to))
 }
 
 /// Whether the column `after` reads the files of `before` with the values that they had.
@@ -178,9 +220,17 @@ fn refusal(database: &str, existing: &Table, saved: &TableMeta, difference: &str
             "RESTORE SNAPSHOT {database}.{label} FROM {repository} {on} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"wait\" = \"true\");"
         ),
     };
+    let lacking = saved.schema.columns.iter().map(|column| &column.name);
+    let lacking = list(&mut lacking.filter(|column| !is_shared(column) && !column.starts_with("__")));
+    let left_out = match lacking.is_empty() {
+        true => lacking,
+        false => format!(
+            " The INSERT below leaves out {lacking}, which the table lacks: add what belongs into another column."
+        ),
+    };
     Error::conflict(format!(
         "Table {} already exist but with different schema: {difference}. Nothing proves that it is the backed-up table after \
-         ALTER TABLE. Give it empty partitions for these rows, then run: {restore} INSERT INTO {database}.{table} ({columns}) \
+         ALTER TABLE.{left_out} INSERT adds to the rows that are there, so give the table empty partitions for them, then run: {restore} INSERT INTO {database}.{table} ({columns}) \
          SELECT {columns} FROM {database}.{other};",
         existing.name
     ))
@@ -218,10 +268,28 @@ mod tests {
     }
 
     #[test]
+    fn swapped_names_are_a_change_even_if_the_columns_look_the_same() {
+        let mut old = table("b", &["p1"]).schema;
+        add(&mut old, "7");
+        let (mut new, name) = (old.clone(), old.columns[1].name.clone());
+        assert_eq!(first_renamed(&old, &new), None);
+        for (at, to) in [(1, "x"), (2, name.as_str()), (1, "tax")] {
+            new.rename_column(at, to);
+        }
+        assert_eq!(first_renamed(&old, &new), Some(format!("column '{name}' is now called 'tax'")));
+    }
+
+    #[test]
     fn a_history_that_has_gone_another_way_takes_none() {
         assert!(!takes(|schema| add(schema, "7"), |_| (), false), "the column was never dropped here");
         assert!(!takes(|schema| add(schema, "7"), |schema| add(schema, "8"), false));
         assert!(!takes(|schema| schema.drop_column(1), |_| (), false), "the files may lack the column");
+        let add_and_drop = |schema: &mut Schema| {
+            add(schema, "7");
+            schema.drop_column(2);
+        };
+        let rename_twice = |schema: &mut Schema| ["w", "x"].into_iter().for_each(|name| schema.rename_column(1, name));
+        assert!(!takes(add_and_drop, rename_twice, false), "a later column `tax` would read the dropped values");
         assert!(!takes(|schema| schema.widen_column(1, ColumnType::BigInt).unwrap(), |_| (), false));
         assert!(
             !takes(|_| (), |schema| schema.widen_column(0, ColumnType::BigInt).unwrap(), false),

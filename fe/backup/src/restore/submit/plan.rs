@@ -1,7 +1,7 @@
 //! Turns the selected tables of a snapshot into restore targets with names, versions and replica placement. Pure.
 //!
-//! All validation happens here, before anything is recorded. Ids are placeholders (a partition's or tablet's position
-//! within its table); `apply` assigns the real ones.
+//! All validation happens here, before anything is recorded. Ids are placeholders (a new table's id in the snapshot, and
+//! a partition's or tablet's position within its table); `apply` assigns the real ones.
 
 pub use crate::compat::in_plan::*;
 
@@ -151,7 +151,7 @@ fn target(
         partitions.insert(partition.id, partition);
     }
     let table = Table {
-        id: existing.map_or(TableId(0), |table| table.id),
+        id: existing.map_or(TableId(wanted.table.id), |table| table.id),
         name: wanted.name,
         schema: wanted.table.schema,
         partition_columns: wanted.table.partition_columns,

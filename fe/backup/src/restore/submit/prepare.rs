@@ -88,10 +88,10 @@ impl Loaded<'_> {
         let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
         let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
         warnings.extend(yielding_backup(&catalog, db, label)?);
-        let (is_own, extent) = (info.cluster_id == catalog.cluster_id, self.extent);
+        let (cluster_id, extent) = (info.cluster_id.as_str(), self.extent);
         let source =
-            later_changes::Source { objects, repository: &repository.name, snapshot: &snapshot, is_own, extent };
-        warnings.extend(later_changes::apply(&mut selected, database, &source, &options)?);
+            later_changes::Source { objects, repository: &repository.name, snapshot: &snapshot, cluster_id, extent };
+        warnings.extend(later_changes::apply(&mut selected, &catalog, database, &source, &options)?);
         warnings.extend(past.iter().flat_map(|past| leftovers::warnings(past, objects, &selected, database, &options)));
         if !is_recovery && contents.is_none() {
             warnings.extend(cutover_warning(&role, &info.database));

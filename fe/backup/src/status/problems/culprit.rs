@@ -164,6 +164,13 @@ impl<'a> Blame<'a> {
         if let Some(id) = used.iter().find(|id| outages.repositories.contains_key(id)) {
             return Some(self.of_repository(*id));
         }
+        // Copies and verifications need no tablet, but they need some backend.
+        if symptom.cause == Cause::Stalled
+            && outages.down_backends.len() + outages.cut_off_backends.len() == state.backends.len()
+            && let Some(backends) = self.unreachable_tablets().next()
+        {
+            return Some(backends);
+        }
         let health = symptom.db.and_then(|db| health.get(&db));
         match symptom.origin {
             Origin::Job(job) => {

@@ -45,7 +45,9 @@ impl Outages {
                 if !disk.usable {
                     found.failed_disks.push((address.clone(), disk.fault.clone()));
                 } else if percent >= FULL_PERCENT {
-                    let (path, free) = (&disk.path, size(disk.available_bytes));
+                    let path = &disk.path;
+                    let free =
+                        if disk.available_bytes == 0 { "nothing".to_owned() } else { size(disk.available_bytes) };
                     let text = format!("The disk of {path} is {percent}% full, with {free} free");
                     found.full_disks.push((address.clone(), text));
                 }

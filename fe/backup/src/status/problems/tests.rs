@@ -5,6 +5,10 @@ use crate::simulation::World;
 use crate::status::coverage::{Finding, Observed, assess};
 use crate::status::newest::DamagedSnapshot;
 use crate::status::origin::Origin;
+use coffer_fe_meta::apply::apply;
+use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Selection, Timing};
+use coffer_fe_meta::command::{Command, ScheduleChange};
+use coffer_fe_sql::ast::{ScheduleStatement, Statement};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::verdict::DamageKind;
 use coffer_stdx::Error;
@@ -93,4 +97,42 @@ fn damage_names_its_snapshots_and_is_repaired_before_the_drill_that_it_failed() 
     assert_eq!(Vec::from_iter(&problem.databases), ["d"]);
     let [repair, drill] = &problem.steps[..] else { panic!("{problem:?}") };
     assert!(repair.starts_with("REPAIR SNAPSHOT `a``b` ON") && drill.contains("\"restore\""), "{problem:?}");
+}
+
+/// A real cluster needs minutes to measure a pass, so this test gives the state machine its result.
+#[test]
+fn the_step_for_a_slow_verification_works() {
+    let (mut state, repository) = cluster();
+    state.rules = coffer_fe_meta::feature_version::KNOWN;
+    let change = |state: &mut State, change| {
+        apply(state, &Command::Schedule { id: "id".to_owned(), change, now_ms: 1 }).into_result().unwrap();
+    };
+    let spec = ScheduleSpec {
+        name: "s".to_owned(),
+        database: None,
+        repository,
+        selection: Selection::default(),
+        timing: Timing::Every { count: 1, unit: "DAY".to_owned() },
+        properties: [("verify_every".to_owned(), "1 DAY".to_owned())].into(),
+    };
+    change(&mut state, ScheduleChange::Create(Box::new(spec)));
+    let pass = serde_json::json!({"max_positions": 1, "max_added_bytes": 1, "pass_ms": 10 * 86_400_000});
+    state
+        .resilience
+        .long_jobs
+        .slow_passes
+        .insert("id".to_owned(), [(repository, serde_json::from_value(pass).unwrap())].into());
+    let problems = |state: &State| {
+        let found = crate::status::pace::slow_passes(state, state.find_schedule("s").unwrap());
+        listed(state, &Vec::from_iter(found.map(|one| (one.cause.unwrap(), one.origin))), &Outages::default())
+    };
+    let [problem] = problems(&state).try_into().unwrap();
+    assert_eq!(Vec::from_iter(problem.causes.iter().map(|cause| cause.name())), ["SLOW"]);
+    let [step] = &problem.steps[..] else { panic!("{problem:?}") };
+    let Ok(Statement::Schedule(ScheduleStatement::Alter { properties, .. })) = coffer_fe_sql::parse(step) else {
+        panic!("{step}")
+    };
+    let properties = crate::schedule::properties::for_alter(&properties).unwrap();
+    change(&mut state, ScheduleChange::Alter { timing: None, properties });
+    assert!(problems(&state).is_empty());
 }

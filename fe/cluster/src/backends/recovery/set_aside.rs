@@ -15,7 +15,7 @@ use coffer_proto::v1::set_aside_rows_client::SetAsideRowsClient;
 use coffer_proto::{channel, status, v1};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
-use coffer_table::Schema;
+use coffer_table::{Predicate, Schema};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use std::cmp::Reverse;
@@ -24,6 +24,8 @@ use tonic::transport::Channel;
 
 /// The most copies that are recorded per backend. Others follow once these are resolved.
 const MAX_COPIES: usize = 10_000;
+/// The most conditions of deletions that a group keeps.
+const MAX_CONDITIONS: usize = 20;
 
 fn client(channel: Channel) -> SetAsideRowsClient<Channel> {
     SetAsideRowsClient::new(channel).max_decoding_message_size(channel::MAX_MESSAGE_BYTES)
@@ -111,7 +113,26 @@ pub struct Group {
     pub is_whole: bool,
     /// Whether the set-aside versions also delete rows.
     pub has_deletes: bool,
+    /// The conditions by which they do, each with the partitions that it applied to.
+    pub deletes: Vec<(Predicate, BTreeSet<PartitionId>)>,
+    /// Whether rows were deleted that `deletes` does not account for.
+    pub has_unnamed_deletes: bool,
     pub copies: Vec<TabletCopy>,
+}
+
+impl Group {
+    fn absorb(&mut self, mut other: Group) {
+        self.has_deletes |= other.has_deletes;
+        self.has_unnamed_deletes |= other.has_unnamed_deletes;
+        self.copies.append(&mut other.copies);
+        for (predicate, partitions) in other.deletes {
+            match self.deletes.iter().position(|(known, _)| *known == predicate) {
+                Some(at) => self.deletes[at].1.extend(partitions),
+                None if self.deletes.len() < MAX_CONDITIONS => self.deletes.push((predicate, partitions)),
+                None => self.has_unnamed_deletes = true,
+            }
+        }
+    }
 }
 
 /// Chooses one intact replica for each version in a table's `copies`. Also returns an error for each tablet that has
@@ -149,11 +170,10 @@ pub async fn choose(
 fn merge(mut chosen: Vec<Group>, current: Option<&Schema>) -> Vec<Group> {
     chosen.sort_by_key(|one| (one.is_whole, Reverse(one.schema.past.changes)));
     let mut groups: Vec<Group> = Vec::new();
-    for mut one in chosen {
+    for one in chosen {
         let reads = |schema: &Schema| *schema == one.schema || extends(schema, &one.schema);
         if let Some(group) = groups.iter_mut().find(|group| group.is_whole == one.is_whole && reads(&group.schema)) {
-            group.has_deletes |= one.has_deletes;
-            group.copies.append(&mut one.copies);
+            group.absorb(one);
         } else {
             groups.push(Group { schema: current.filter(|schema| reads(schema)).unwrap_or(&one.schema).clone(), ..one });
         }
@@ -175,8 +195,14 @@ async fn inspect(state: &State, backends: &Backends, copy: &TabletCopy) -> Resul
     let schema = serde_json::from_str(&found.schema).map_err(|error| Error::invalid(format!("schema: {error}")))?;
     let has_unknown_start =
         state.extensions().lost.replaced.get(&copy.tablet).is_some_and(|one| one.restored_version.is_none());
+    let deletes = found.delete_conditions.iter().map(|json| {
+        let predicate = serde_json::from_str(json).map_err(|error| Error::invalid(format!("condition: {error}")))?;
+        Ok((predicate, BTreeSet::from([PartitionId(found.partition_id)])))
+    });
     Ok(Group {
         schema,
+        deletes: deletes.collect::<Result<_>>()?,
+        has_unnamed_deletes: found.has_deletes && !found.names_all_deletes,
         is_whole: found.is_whole || has_unknown_start || state.extensions().lost.set_aside.overlaps_resolved(copy),
         has_deletes: found.has_deletes,
         copies: vec![copy.clone()],

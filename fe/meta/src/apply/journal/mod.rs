@@ -119,6 +119,7 @@ fn new_entry(author: Author) -> Entry {
         previous: Vec::new(),
         predecessors: BTreeMap::new(),
         condition: String::new(),
+        deleted: None,
     }
 }
 
@@ -138,6 +139,7 @@ fn entry_of_work(state: &mut State, id: u64) -> Entry {
     {
         (entry.label, entry.rows) = (label.clone(), *rows);
         entry.condition = state.history.conditions.remove(&TransactionId(id)).unwrap_or_default();
+        entry.deleted = state.history.deleted.remove(&TransactionId(id));
     } else {
         return entry;
     }
@@ -231,6 +233,7 @@ fn trim_all(state: &mut State) {
     let State { history, transactions, restores, bin, .. } = state;
     history.delete_keys.retain(|id, _| bin.contains_key(&id.0));
     history.recycled.retain(|id, _| transactions.contains_key(id));
+    history.deleted.retain(|id, _| transactions.get(id).is_some_and(|load| !load.state.is_over()));
     history.conditions.retain(|id, _| transactions.get(id).is_some_and(|load| !load.state.is_over()));
     history.authors.retain(|id, _| {
         transactions.get(&TransactionId(*id)).is_some_and(|load| !load.state.is_over())

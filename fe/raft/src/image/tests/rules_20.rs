@@ -1,7 +1,9 @@
-//! The golden image of feature version 20: a standby's comparisons, and the rotation of scheduled drills.
+//! The golden image of feature version 20: a standby's comparisons, the rotation of scheduled drills, an account's default
+//! variables, and a table's origin.
 
 use super::migrations::sample_with_standby;
 use super::*;
+use coffer_fe_meta::account::AccountName;
 use coffer_fe_meta::catalog::migration::Comparison;
 use coffer_fe_meta::command::{Extension, MigrationChange};
 
@@ -22,6 +24,11 @@ fn sample_with_comparisons() -> State {
     });
     let repository = state.repository("r").unwrap().id;
     state.resilience.drilled.insert(db, [(repository, serde_json::from_value(record).unwrap())].into());
+    let (account, name) = (AccountName::from_key("root"), "show_dialect".to_owned());
+    let dialect = Extension::SetAccountVariable { account, name, value: Some("doris_exact".to_owned()) };
+    apply(&mut state, &dialect.at(710)).into_result().unwrap();
+    let table = *state.databases[&db].tables.keys().next().unwrap();
+    state.resilience.table_origins.insert(table, u64::MAX - 1);
     state
 }
 
