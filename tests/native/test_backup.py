@@ -4,7 +4,7 @@ import threading
 
 from generate import Cluster, shop
 from harness import DEADLINE_SECONDS, DELETE, Case, flip, remove, segment
-from stand_in import Frontend, Job
+from stand_in import Frontend, Job, Refused
 
 SHOP = ("--database", "shop")
 
@@ -33,7 +33,7 @@ class Backup(Case):
         for layout, name in (("doris-3", "sys"), ("starrocks-3.5", "mysql")):
             other = shop(layout, seed=1)
             other.database = name
-            self.serve(layout, other, Cluster(layout, 2, "empty"))
+            self.serve(layout, other)
             self.jobs.append(Job("theirs"))
             report = self.wait(self.launch("--all-databases"))
             self.assertEqual((sorted(report["newest_backup_ms"]), len(self.in_vault())), (sorted(["shop", name]), 3))
@@ -42,6 +42,54 @@ class Backup(Case):
             newest = sorted([self.jobs[2].label, self.frontend.jobs[name][0].label])
             self.assertEqual([self.in_source(), self.in_vault()], [newest] * 2)
             self.assert_restores(self.jobs[2].snapshot.path)
+
+    def wholeness(self):
+        return [row["native"].get("whole", False) for row in self.ctl("repository list", self.safe)["snapshots"]]
+
+    def test_only_an_empty_database_is_skipped(self):
+        secret = shop("starrocks-3.5", seed=1)
+        secret.database = "secret"
+        self.serve("starrocks-3.5", secret, Cluster("starrocks-3.5", 2, "empty"))
+        self.frontend.materialized_views["empty"] = ["daily"]
+        for number in (1252, 5204):
+            self.frontend.denied["secret"] = number
+            taken = {one["database"]: one for one in self.wait(self.launch("--all-databases"), code=1)["backups"]}
+            self.assertIn("EXPORT", taken["secret"]["error"])
+            self.assertEqual((taken["empty"]["error"], taken["empty"]["left_out"]), (None, ["daily"]))
+        self.serve("doris-3", Cluster("doris-3", 2, "empty"))
+        self.assertEqual([one["error"] for one in self.wait(self.launch("--all-databases"))["backups"]], [None] * 2)
+
+    def test_a_backup_that_lacks_a_table_names_it_and_is_not_whole(self):
+        self.serve()
+        self.frontend.materialized_views["shop"] = ["daily"]
+        report = self.wait(self.launch(*SHOP))
+        self.assertIn("left daily out of database shop", " ".join(report["warnings"]))
+        self.frontend.materialized_views, self.frontend.external_tables = {}, {"shop": ["hive"]}
+        self.wait(self.launch(*SHOP), code=1)
+        report = self.wait(self.launch(*SHOP, "--exclude-table", "shop.hive"))
+        self.assertEqual((report["backups"][0]["left_out"], report["warnings"]), (["hive"], []))
+        self.assertEqual(self.wholeness(), [False, False])
+
+    def test_passing_refusals_are_waited_out_and_admin_is_not_needed(self):
+        self.serve()
+        refusals = ["Do not support backing up table with temp partitions", "Failed to get master client."]
+
+        def refuse(sql):
+            if sql == "SHOW REPOSITORIES":
+                raise Refused("Access denied; you need (at least one of) the ADMIN privilege(s)", 1227)
+            if sql.startswith("BACKUP") and refusals:
+                raise Refused(refusals.pop())
+
+        self.frontend.before = refuse
+        self.assertIn("--location", self.wait(self.launch(*SHOP), code=1)["error"]["message"])
+        self.wait(self.launch(*SHOP, "--location", f"file://{self.repository.location}"))
+        self.assertEqual((refusals, len(self.jobs), self.wholeness()), ([], 1, [True]))
+
+    def test_a_job_that_keeps_failing_names_its_cause(self):
+        self.serve()
+        self.at("UPLOAD_INFO", lambda job: setattr(job, "state", "UPLOADING"))
+        error = self.wait(self.launch(*SHOP, "--timeout", "1s"), code=1)["backups"][0]["error"]
+        self.assertRegex(error, "will be retried.*The cluster cancels it")
 
     def test_only_a_finished_and_sound_backup_is_a_success(self):
         self.serve("starrocks-3.5")

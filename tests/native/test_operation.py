@@ -27,7 +27,7 @@ class ByTime(Case):
         self.backup("part", 2, only={"orders": ["p3"]})
         make_unknown(self.backup("unsound", 3))
         self.vault(code=1)
-        both = [("part", ""), ("whole", "ON (orders PARTITION (p2), users, big_orders)")]
+        both = [("part", ""), ("whole", "ON (users, big_orders)"), ("whole", "ON (orders PARTITION (p2))")]
         self.assertEqual(self.restores("--as-of", "2026-03-03 00:00"), [*both, ("older", "ON (orders PARTITION (p1))")])
         self.assertEqual(self.restores("--whole-databases", "whole", code=1), both)
         self.assert_same(whole.path, next(self.target.glob("*/__ss_whole")))
@@ -38,6 +38,13 @@ class ByTime(Case):
         self.assert_same(whole.tablet("users", "users").path.parents[2], table)
         for wrong in (("--as-of", "2020-01-01"), ("--tables", "absent"), ("--source", "absent")):
             self.ctl("native restore", self.safe, "--database", "shop", "--to", self.folder(), *wrong, code=2)
+
+    def test_starrocks_restores_the_newest_counter_last(self):
+        self.begin("starrocks-3.5")
+        self.backup("whole")
+        self.backup("part", 1, only={"orders": ["p3"]})
+        self.vault()
+        self.assertEqual([label for label, _ in self.restores()], ["whole", "part"])
 
     def test_a_time_whose_whole_backup_is_gone_is_no_success(self):
         self.backup("part", only={"orders": ["p3"]})

@@ -93,6 +93,9 @@ pub(crate) struct NativeBackupArgs {
     /// Back up every database that the user can see, except the product's own.
     #[arg(long, conflicts_with = "databases")]
     pub(crate) all_databases: bool,
+    /// Leave out a table or view, such as one for which the product refuses the whole BACKUP. May be repeated.
+    #[arg(long = "exclude-table", value_name = "DB.TABLE", num_args = 1..)]
+    pub(crate) excluded_tables: Vec<String>,
     /// How many databases are backed up at once.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u8).range(1..=64))]
     pub(crate) parallel: u8,

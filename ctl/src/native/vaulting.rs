@@ -1,7 +1,7 @@
 //! `native vault` and `native backup`: from the options to a run, and from its report to the output.
 
 use super::cluster::{Backups, Frontend};
-use super::format::info::Product;
+use super::format::info::{Product, printable};
 use super::meter::Meter;
 use super::retention::Policy;
 use super::run::{self, Options, Report};
@@ -13,8 +13,8 @@ use crate::repository::{self, NewTarget, Outcome, Purpose, Verdict};
 use crate::screen;
 use coffer_repo::Repository;
 use coffer_repo::period::Period;
-use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::Duration;
 
 pub(super) async fn vault(args: &VaultArgs) -> Result<Outcome> {
@@ -32,15 +32,26 @@ pub(super) async fn vault(args: &VaultArgs) -> Result<Outcome> {
     conclude(report.await, &args.run, args.dry_run)
 }
 
+/// The number of the error for a wrong user or password.
+const LOGIN_REFUSED: u16 = 1045;
+
 pub(super) async fn backup(args: &NativeBackupArgs) -> Result<Outcome> {
     conclude(back_up_and_store(args).await, &args.run, false)
 }
 
 async fn back_up_and_store(args: &NativeBackupArgs) -> Result<Report> {
     let mut frontend = Frontend::new(args.login.at(&args.mysql)?, args.at.repository.as_deref().unwrap_or_default());
-    let (mut at, location) = (args.at.clone(), frontend.location().await?);
-    if at.location.is_empty() {
-        at.location = location;
+    let mut at = args.at.clone();
+    match frontend.location().await {
+        Ok(location) if at.location.is_empty() => at.location = location,
+        Ok(_) => {}
+        // In Doris, SHOW REPOSITORIES needs ADMIN, but BACKUP does not.
+        Err(error) if error.kind() == ErrorKind::Denied && error.number() != LOGIN_REFUSED => {
+            if at.location.is_empty() {
+                return Err(Error::new(error.kind(), format!("{error}; grant the privilege, or give --location")));
+            }
+        }
+        Err(error) => return Err(error),
     }
     // Both are opened first, so that a wrong option does not cost a whole BACKUP.
     let source = open_source(&at, &args.run).await?;
@@ -51,7 +62,9 @@ async fn back_up_and_store(args: &NativeBackupArgs) -> Result<Report> {
     }
     source.reader.meter.begin("waiting for the cluster".to_owned(), None);
     let (timeout, skips_empty, is_quiet) = (Duration::from_millis(args.timeout), args.all_databases, args.run.quiet);
-    let backups = Backups { frontend: &frontend, source: &source, vault: &vault, timeout, skips_empty, is_quiet };
+    let excluded = &args.excluded_tables;
+    let backups =
+        Backups { frontend: &frontend, source: &source, vault: &vault, timeout, skips_empty, excluded, is_quiet };
     let taken = backups.take(&databases, args.parallel.into()).await?;
     drop(source);
 
@@ -59,6 +72,17 @@ async fn back_up_and_store(args: &NativeBackupArgs) -> Result<Report> {
     let stored = async { run::run(&open_source(&at, &args.run).await?, &vault, &options).await };
     let failed = || options.taken.iter().filter(|one| one.error.is_some());
     let mut report = stored.await.inspect_err(|_| failed().for_each(|one| screen::stderr_line(&one.line())))?;
+    for one in &options.taken {
+        let is_skipped = |table: &&String| !excluded.contains(&format!("{}.{table}", one.database));
+        let skipped = Vec::from_iter(one.left_out.iter().filter(is_skipped).map(String::as_str)).join(", ");
+        if !skipped.is_empty() {
+            report.warn(printable(&format!(
+                "BACKUP has left {skipped} out of database {}, as it does with asynchronous materialized views; save their \
+                 definitions yourself, and name them with --exclude-table",
+                one.database
+            )));
+        }
+    }
     if let Err(error) = forget_settled(&vault, &report).await {
         report.warn(format!(
             "cannot remove this run's markers, so the next run may take its backups for its own: {error}"

@@ -31,8 +31,11 @@ impl Clone for Frontend {
 pub(super) enum State {
     /// StarRocks shows only a database's last job, and Doris the last ten.
     NotListed,
-    /// With its progress.
-    Running(String),
+    Running {
+        progress: String,
+        /// What its tasks or its last step have failed on. The cluster retries until the job's timeout.
+        errors: String,
+    },
     Finished,
     /// With the cause.
     Cancelled(String),
@@ -43,10 +46,17 @@ impl State {
         match row.get("State") {
             "FINISHED" => State::Finished,
             "CANCELLED" => State::Cancelled(row.summary(&["Status", "TaskErrMsg"])),
-            state => State::Running(match tablets(row.get("Progress")) {
-                (_, 0) => state.to_owned(),
-                (done, total) => format!("{state}, {done} of {total} tablets"),
-            }),
+            state => State::Running {
+                progress: match tablets(row.get("Progress")) {
+                    (_, 0) => state.to_owned(),
+                    (done, total) => format!("{state}, {done} of {total} tablets"),
+                },
+                errors: row.summary(if row.get("Status") == "[OK]" {
+                    &["TaskErrMsg"]
+                } else {
+                    &["Status", "TaskErrMsg"]
+                }),
+            },
         }
     }
 }
@@ -62,7 +72,7 @@ fn tablets(progress: &str) -> (u64, u64) {
 
 impl Frontend {
     pub(crate) fn new(login: Login, repository: &str) -> Frontend {
-        Frontend { session: Session::new(login.clone()), login, repository: repository.to_owned() }
+        Frontend { session: Session::of_other_frontend(login.clone()), login, repository: repository.to_owned() }
     }
 
     async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
@@ -98,16 +108,27 @@ impl Frontend {
         Ok(names)
     }
 
-    pub(super) async fn is_empty(&mut self, database: &str) -> bool {
-        self.query(&format!("SHOW TABLES FROM {}", quote_identifier(database))).await.is_ok_and(|rows| rows.is_empty())
+    /// The tables and views on which the user has a privilege.
+    pub(super) async fn tables(&mut self, database: &str) -> Result<BTreeSet<String>> {
+        let rows = self.query(&format!("SHOW TABLES FROM {}", quote_identifier(database))).await?;
+        Ok(rows.iter().filter_map(|row| row.cells().first()?.1.clone()).collect())
     }
 
-    /// StarRocks 3.4 has added another form of the statement, and keeps this one.
-    pub(super) async fn back_up(&mut self, database: &str, label: &str, timeout: Duration) -> Result<()> {
+    /// Backs up `tables`, or everything if there are none. StarRocks 3.4 has added another form of the statement, and keeps
+    /// this one.
+    pub(super) async fn back_up(
+        &mut self,
+        database: &str,
+        label: &str,
+        tables: &[String],
+        timeout: Duration,
+    ) -> Result<()> {
+        let names = Vec::from_iter(tables.iter().map(|name| quote_identifier(name))).join(", ");
+        let on = if tables.is_empty() { String::new() } else { format!(" ON ({names})") };
         let [database, label, repository] = [database, label, &self.repository].map(quote_identifier);
         let timeout = timeout.as_secs().max(MIN_JOB_TIMEOUT_S);
         self.query(&format!(
-            "BACKUP SNAPSHOT {database}.{label} TO {repository} PROPERTIES (\"timeout\" = \"{timeout}\")"
+            "BACKUP SNAPSHOT {database}.{label} TO {repository}{on} PROPERTIES (\"timeout\" = \"{timeout}\")"
         ))
         .await
         .map(drop)

@@ -1,11 +1,12 @@
 //! Submits one BACKUP and waits for it, across lost connections and changes of the cluster's leader.
 
 use super::frontend::{Frontend, State};
+use super::refusal::Refusal;
 use crate::native::format::info::printable;
 use crate::native::source::Source;
-use crate::sql::is_job_conflict;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind, Result};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -19,8 +20,8 @@ const UNKNOWN_DATABASE: &str = "Unknown database";
 pub(super) struct Job<'a> {
     pub(super) frontend: Frontend,
     pub(super) label: String,
-    /// Whether the cluster has rejected the statement for another reason than privileges.
-    pub(super) was_refused: bool,
+    /// Why the statement has failed for good, if it has.
+    pub(super) refusal: Option<Refusal>,
     source: &'a Source,
     database: &'a str,
     timeout: Duration,
@@ -40,7 +41,7 @@ impl<'a> Job<'a> {
         Job {
             frontend,
             label: String::new(),
-            was_refused: false,
+            refusal: None,
             source,
             database,
             timeout,
@@ -63,34 +64,58 @@ impl<'a> Job<'a> {
         sleep(POLL.ceiling(self.polls)).await;
     }
 
-    /// During an election the frontend answers with errors, so nearly all of them are retried.
     pub(super) async fn state(&mut self) -> Result<State> {
         let begun = Instant::now();
         loop {
-            let is_final =
-                |error: &Error| error.kind() == ErrorKind::Denied || error.message().contains(UNKNOWN_DATABASE);
             match self.frontend.state(self.database, &self.label).await {
-                Err(error) if !is_final(&error) && begun.elapsed() < MAX_OUTAGE.min(self.timeout) => {
-                    self.say(&format!("trying again: {error}"))
-                }
+                Err(error) if self.retries(&error, begun) => self.pause().await,
                 state => return state,
             }
-            self.pause().await;
         }
     }
 
-    pub(super) async fn submit(&mut self) -> Result<()> {
-        let (begun, mut may_have_arrived) = (Instant::now(), false);
-        while let Err(error) = self.frontend.back_up(self.database, &self.label, self.timeout).await {
-            may_have_arrived |= error.kind().is_transient();
+    pub(super) async fn tables(&mut self) -> Result<BTreeSet<String>> {
+        let begun = Instant::now();
+        loop {
+            match self.frontend.tables(self.database).await {
+                Err(error) if self.retries(&error, begun) => self.pause().await,
+                tables => return tables,
+            }
+        }
+    }
+
+    /// During an election the frontend answers SHOW with errors, so nearly all of them are retried.
+    fn retries(&mut self, error: &Error, begun: Instant) -> bool {
+        let is_final = error.kind() == ErrorKind::Denied || error.message().contains(UNKNOWN_DATABASE);
+        let retries = !is_final && begun.elapsed() < MAX_OUTAGE.min(self.timeout);
+        if retries {
+            self.say(&format!("trying again: {error}"));
+        }
+        retries
+    }
+
+    /// Backs up `tables`, or the whole database if there are none.
+    pub(super) async fn submit(&mut self, tables: &[String]) -> Result<()> {
+        let (begun, mut may_have_arrived, mut cut_off_since) = (Instant::now(), false, None);
+        while let Err(error) = self.frontend.back_up(self.database, &self.label, tables, self.timeout).await {
+            let refusal = Refusal::of(&error, self.database);
+            may_have_arrived |= matches!(refusal, Refusal::NoAnswer | Refusal::NotForwarded);
             if may_have_arrived && self.state().await? != State::NotListed {
                 break;
             }
-            if is_job_conflict(&error) && begun.elapsed() < self.timeout {
-                self.say("waiting for another BACKUP or RESTORE of this database");
-            } else if !error.kind().is_transient() || begun.elapsed() > self.timeout {
-                self.was_refused = error.kind() == ErrorKind::Conflict && !is_job_conflict(&error);
-                return Err(error);
+            cut_off_since = (refusal == Refusal::NotForwarded).then(|| cut_off_since.unwrap_or_else(Instant::now));
+            let is_late =
+                begun.elapsed() > self.timeout || cut_off_since.is_some_and(|since| since.elapsed() > MAX_OUTAGE);
+            match refusal {
+                Refusal::OtherJob if !is_late => self.say("waiting for another BACKUP or RESTORE of this database"),
+                Refusal::TemporaryPartitions if !is_late => {
+                    self.say("waiting until no table has temporary partitions, as during INSERT OVERWRITE");
+                }
+                Refusal::NoAnswer | Refusal::NotForwarded if !is_late => self.say(&format!("trying again: {error}")),
+                _ => {
+                    self.refusal = Some(refusal);
+                    return Err(error);
+                }
             }
             self.pause().await;
         }
@@ -108,12 +133,14 @@ impl<'a> Job<'a> {
                         "the cluster has cancelled job {label} ({cause}). `cofferctl native drop` removes what it has uploaded"
                     )));
                 }
-                State::Running(progress) if begun.elapsed() > self.timeout => {
-                    return Err(Error::timeout(format!(
-                        "job {label} is still running after --timeout ({progress}); run the command again to go on waiting"
-                    )));
-                }
-                State::Running(progress) => {
+                State::Running { progress, errors } => {
+                    let progress = if errors.is_empty() { progress } else { format!("{progress}; {errors}") };
+                    if begun.elapsed() > self.timeout {
+                        return Err(Error::timeout(format!(
+                            "job {label} has not finished within --timeout ({progress}). The cluster cancels it after that time, \
+                             or after ten minutes if that is later. Remove the cause or raise --timeout, and run the command again"
+                        )));
+                    }
                     unlisted_since = None;
                     self.say(&progress);
                 }

@@ -27,14 +27,19 @@ pub(crate) struct Taken {
     pub(crate) database: String,
     pub(crate) snapshot: Option<String>,
     pub(crate) error: Option<String>,
+    /// The tables that were excluded, or that the product does not back up, such as asynchronous materialized views.
+    pub(crate) left_out: Vec<String>,
 }
 
 impl Taken {
     pub(crate) fn line(&self) -> String {
+        let names = self.left_out.join(", ");
         printable(&match (&self.database, &self.snapshot, &self.error) {
             (database, _, Some(error)) => format!("NOT BACKED UP {database}: {error}"),
-            (database, Some(label), None) => format!("backed up {database} as {label}"),
-            (database, None, None) => format!("skipped {database}: it has no tables"),
+            (database, Some(label), None) if names.is_empty() => format!("backed up {database} as {label}"),
+            (database, Some(label), None) => format!("backed up {database} as {label}, without {names}"),
+            (database, None, None) if names.is_empty() => format!("skipped {database}: it has no tables"),
+            (database, None, None) => format!("skipped {database}: it has only {names}, which BACKUP leaves out"),
         })
     }
 }

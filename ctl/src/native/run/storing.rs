@@ -1,6 +1,6 @@
 //! The first step of a run: stores the finished snapshots that the vault lacks.
 
-use super::report::{Action, Entry};
+use super::report::{Action, Entry, Taken};
 use super::state::Run;
 use super::succession::{Older, Successors};
 use crate::native::finding::{Fault, Status};
@@ -165,11 +165,8 @@ impl Run<'_> {
         let (mut stored, mut new) = (self.stored_series(), BTreeMap::<_, Vec<_>>::new());
         for (at, backup) in pending.iter().filter_map(|at| backups.get_key_value(at)) {
             let head = self.items[*at].head;
-            let extent = if self.was_issued(head) {
-                Extent::WholeDatabase
-            } else {
-                self.options.declared.extent_of(&head.label)
-            };
+            let extent =
+                if self.is_whole(head) { Extent::WholeDatabase } else { self.options.declared.extent_of(&head.label) };
             new.entry((backup.database.clone(), backup.database_id))
                 .or_default()
                 .push((*at, head.candidate(backup, extent)));
@@ -205,10 +202,12 @@ impl Run<'_> {
         Ok(needed)
     }
 
-    /// Whether `native backup` has issued this backup, in any run.
-    fn was_issued(&self, head: &Head) -> bool {
-        self.options.has_taken(head)
-            || self.markers.iter().any(|marker| markers::issued_label(marker) == Some(&head.label))
+    /// Whether `native backup` has issued this backup, in any run, and nothing is known to be left out of it.
+    fn is_whole(&self, head: &Head) -> bool {
+        let is_issued = self.options.has_taken(head)
+            || self.markers.iter().any(|marker| markers::issued_label(marker) == Some(&head.label));
+        let lacks_tables = |one: &Taken| one.snapshot.as_ref() == Some(&head.label) && !one.left_out.is_empty();
+        is_issued && !markers::is_partial(&head.label) && !self.options.taken.iter().any(lacks_tables)
             || self.copies_of(head).into_iter().any(|copy| self.catalog.stored[copy].native.whole)
     }
 
@@ -252,7 +251,7 @@ impl Run<'_> {
             return Err(Error::invalid(text));
         }
         let (label, prefix) = (&self.catalog.free_label(&snapshot.head), PackPrefix::random());
-        let (repacks, is_whole) = (!self.options.policy.rules.is_empty(), self.was_issued(&snapshot.head));
+        let (repacks, is_whole) = (!self.options.policy.rules.is_empty(), self.is_whole(&snapshot.head));
         let job = Job { source: self.source, vault: self.vault, snapshot, label, prefix, repacks, is_whole };
         if self.options.dry_run {
             return job.estimate(&self.catalog).await;

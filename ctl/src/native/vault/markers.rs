@@ -16,6 +16,13 @@ pub(crate) fn issued_for(source: &str, database: &str) -> String {
     format!("issued.{}.", &Checksum::of(format!("{source}/{database}").as_bytes()).to_string()[..16])
 }
 
+/// How the label of an issued BACKUP ends if it has an ON clause.
+pub(crate) const PARTIAL: &str = "_part";
+
+pub(crate) fn is_partial(issued_label: &str) -> bool {
+    issued_label.ends_with(PARTIAL)
+}
+
 pub(crate) fn issued_label(marker: &str) -> Option<&str> {
     Some(marker.strip_prefix("issued.")?.split_once('.')?.1)
 }

@@ -139,6 +139,7 @@ pub(super) async fn run(vault: &Repository, plan: &Plan, target: &Target, meter:
 impl WriteBack<'_> {
     async fn write_all(&mut self) -> Result<()> {
         let (name, picks) = (repository_name(self.plan, self.target), &self.plan.picks);
+        let mut placed = Vec::new();
         for (at, pick) in picks.iter().enumerate() {
             // A repository has room for one snapshot of each label.
             let name = match picks[..at]
@@ -155,7 +156,9 @@ impl WriteBack<'_> {
                 ReadBack::new(self.vault, self.meter).check(&mut pick.stored.clone(), Packs::All).await.ok();
             }
             written?;
+            placed.push((pick, name));
         }
+        self.statements.extend(statements::restores(&placed));
         Ok(())
     }
 
@@ -204,7 +207,6 @@ impl WriteBack<'_> {
         }
         let create = statements::create(native.product, place);
         self.statements.extend(Some(create).filter(|create| !self.statements.contains(create)));
-        self.statements.push(statements::restore(pick, name));
         let (Contents { files, bytes, .. }, folder) = (contents, writer.folder);
         let verb = if is_there {
             "already wrote"
@@ -238,6 +240,9 @@ impl WriteBack<'_> {
             (snapshots.len() > 1)
                 .then(|| "Start each RESTORE once SHOW RESTORE says FINISHED for the one before.".to_owned()),
         );
+        let notes = statements::notes(newest.native.product);
+        lines.extend(notes.map(str::to_owned));
+        json["notes"] = json!(notes);
         lines.extend(statements.iter().map(|statement| format!("\n{statement}")));
         (json["snapshots"], json["statements"], json["warnings"]) =
             (json!(snapshots), json!(statements), json!(warnings));

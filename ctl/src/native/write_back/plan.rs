@@ -100,6 +100,7 @@ impl Plan {
             }
         }
         plan.note_doubts(catalog, wanted, &covered);
+        plan.note_split_tables();
         for problem in &catalog.unreadable {
             plan.verdict = Verdict::Damaged;
             plan.warnings.push(format!("the vault cannot read a snapshot that may be of this database: {problem}"));
@@ -108,6 +109,18 @@ impl Plan {
             return Err(Error::corrupt(format!("there is no sound snapshot to restore: {}", plan.warnings.join("; "))));
         }
         plan.with_all(wanted.tables)
+    }
+
+    fn note_split_tables(&mut self) {
+        let (mut seen, names) = (HashSet::new(), self.picks.iter().flat_map(|pick| &pick.tables).map(|one| &*one.name));
+        let split = Vec::from_iter(BTreeSet::from_iter(names.filter(|name| !seen.insert(*name)))).join(", ");
+        if !split.is_empty() {
+            self.warnings.push(printable(&format!(
+                "{split} come(s) from several snapshots. The cluster cancels a table's second RESTORE if its columns changed \
+                 between them, and StarRocks also if it has list partitions. Then add AS other_name to that statement's ON clause, \
+                 and copy the rows with INSERT ... SELECT"
+            )));
+        }
     }
 
     /// Reports newer snapshots of an unknown database, and partitions whose snapshots of that time may have expired.

@@ -6,7 +6,7 @@ use coffer_repo::TableSummary;
 use coffer_stdx::secret::is_secret_key;
 use coffer_store::s3::same_property;
 use coffer_store::{azure, hdfs};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// Where the snapshot was written.
 #[derive(Debug, Clone, Copy)]
@@ -171,20 +171,65 @@ pub(super) fn create(product: Product, place: Place<'_>) -> String {
     )
 }
 
-pub(super) fn restore(pick: &Pick, repository: &str) -> String {
+/// The RESTORE statements for `picks`, which come newest first, each with the name of its repository.
+///
+/// A RESTORE into an existing table fails on another schema, and in StarRocks on a missing list partition. Each such table has
+/// its own statement, so that it takes no other table with it.
+pub(super) fn restores(picks: &[(&Pick, String)]) -> Vec<String> {
+    let mut ordered = Vec::from_iter(picks);
+    // Every RESTORE of StarRocks overwrites the table's AUTO_INCREMENT counter, so the newest has to come last.
+    if picks.iter().any(|(pick, _)| pick.stored.native.product == Product::StarRocks) {
+        ordered.reverse();
+    }
+    let (mut created, mut statements) = (HashSet::new(), Vec::new());
+    for (pick, repository) in ordered {
+        let (new, existing): (Vec<_>, Vec<_>) = pick.tables.iter().partition(|table| created.insert(&table.name));
+        if !new.is_empty() || existing.is_empty() {
+            statements.push(restore(pick, &new, repository));
+        }
+        statements.extend(existing.into_iter().map(|table| restore(pick, &[table], repository)));
+    }
+    statements
+}
+
+fn restore(pick: &Pick, tables: &[&TableSummary], repository: &str) -> String {
     let (info, native) = (&pick.stored.info, &pick.stored.native);
-    let object = |table: &TableSummary| {
+    let object = |table: &&TableSummary| {
         let (name, partitions) =
             (identifier(&table.name), Vec::from_iter(table.partitions.iter().map(|one| identifier(&one.name))));
         if info.tables.contains(table) { name } else { format!("{name} PARTITION ({})", partitions.join(", ")) }
     };
     let database = if info.database == CATALOGS { String::new() } else { identifier(&info.database) + "." };
-    let on = (!pick.is_whole()).then(|| format!(" ON ({})", Vec::from_iter(pick.tables.iter().map(object)).join(", ")));
+    let is_whole = tables.iter().copied().eq(&info.tables);
+    let on = (!is_whole).then(|| format!(" ON ({})", Vec::from_iter(tables.iter().map(object)).join(", ")));
     let (label, repository, on) = (identifier(&native.label), identifier(repository), on.unwrap_or_default());
+    // Both products would ask for three replicas, and cancel the job if an existing partition has another number.
+    let replicas = match native.product {
+        Product::Doris => r#""reserve_replica" = "true""#,
+        Product::StarRocks => r#""replication_num" = "<replicas>""#,
+    };
     format!(
-        "RESTORE SNAPSHOT {database}{label} FROM {repository}{on} PROPERTIES (\"backup_timestamp\" = {});",
+        "RESTORE SNAPSHOT {database}{label} FROM {repository}{on} PROPERTIES (\"backup_timestamp\" = {}, {replicas});",
         literal(native.timestamp())
     )
+}
+
+/// What the statements do besides restoring rows.
+pub(super) fn notes(product: Product) -> [&'static str; 2] {
+    [
+        "In a table that exists, RESTORE replaces only the partitions that it restores. The others stay, with their newer rows.",
+        match product {
+            Product::Doris => {
+                "Doris turns dynamic partitioning off in a table that RESTORE creates. Turn it on again with ALTER TABLE, or \
+                 later loads will find no partition."
+            }
+            Product::StarRocks => {
+                "StarRocks resumes dynamic partitioning after RESTORE, and then drops restored partitions outside its window. To \
+                 keep them, first run ADMIN SET FRONTEND CONFIG (\"dynamic_partition_enable\" = \"false\"), and widen the \
+                 table's dynamic_partition.start before you set it back."
+            }
+        },
+    ]
 }
 
 #[cfg(test)]
