@@ -181,11 +181,20 @@ impl Cluster {
 
     /// The channel to an address, opened on first use.
     pub fn channel(&self, address: &str) -> Result<Channel> {
+        self.cached_channel(address, channel::connect)
+    }
+
+    /// The channel to another backend, for the rows of loads.
+    pub(crate) fn load_channel(&self, address: &str) -> Result<Channel> {
+        self.cached_channel(address, channel::connect_loads)
+    }
+
+    fn cached_channel(&self, address: &str, connect: fn(&str) -> Result<Channel>) -> Result<Channel> {
         let mut channels = sync::lock(&self.channels);
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let channel = channel::connect(address)?;
+        let channel = connect(address)?;
         channels.insert(address.to_owned(), channel.clone());
         Ok(channel)
     }

@@ -61,6 +61,9 @@ const BULK_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the peer's kernel may take to acknowledge data. This ends a connection that a firewall has forgotten.
 const ACK_TIMEOUT: Duration = Duration::from_secs(8);
+/// The kernel also applies the timeout to a full receive window, which a load causes as soon as its peer pauses. So a
+/// load waits for as long as the link probes take to give up on that peer.
+const LOAD_ACK_TIMEOUT: Duration = Duration::from_secs(12);
 /// A scan is cheap to repeat on a new connection.
 const SCAN_ACK_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -72,6 +75,11 @@ pub fn connect(address: &str) -> Result<Channel> {
 /// Like [`connect`], for object transfers. A longer keep-alive timeout lets them survive a briefly unresponsive peer.
 pub fn connect_bulk(address: &str) -> Result<Channel> {
     open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, BULK_KEEP_ALIVE_TIMEOUT, None)
+}
+
+/// Like [`connect`], for the rows of loads.
+pub fn connect_loads(address: &str) -> Result<Channel> {
+    open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT, Some(LOAD_ACK_TIMEOUT))
 }
 
 /// Like [`connect`], for scans, where many streams are open but only some are being read.
@@ -240,5 +248,24 @@ mod tests {
         channels.to("h:3").unwrap();
         assert_eq!(channels.open().keys().collect::<Vec<_>>(), ["h:3"]);
         assert!(channels.to("no address").is_err());
+    }
+
+    #[tokio::test]
+    async fn a_load_outlasts_a_peer_that_reads_nothing_for_nine_seconds() {
+        use tokio::io::AsyncWriteExt;
+        const BYTES: usize = 64 << 20;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let uri: Uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+        let connector = Connector { tls: None, ack_timeout: Some(LOAD_ACK_TIMEOUT) };
+        let mut connection = connector.open(uri).await.unwrap().into_inner();
+        let sending = async move { connection.write_all(&vec![7; BYTES]).await };
+        let receiving = async {
+            let (mut peer, _) = listener.accept().await?;
+            // The pause is the fault under test.
+            tokio::time::sleep(Duration::from_secs(9)).await;
+            tokio::io::copy(&mut peer, &mut tokio::io::sink()).await
+        };
+        let ((), received) = tokio::try_join!(sending, receiving).unwrap();
+        assert_eq!(received, BYTES as u64);
     }
 }

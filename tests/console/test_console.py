@@ -324,7 +324,8 @@ class Console(unittest.TestCase):
             ("AGGREGATE", "n INT SUM, note STRING REPLACE", "Add them too", [(1, "kept"), (5, "later"), (8, None), (10, "x")]),
         ):
             table = f"{model.lower()}_rows"
-            self.sql(f"CREATE TABLE bank.{table} (id INT, {columns}) {model} KEY(id) DISTRIBUTED BY HASH(id) BUCKETS 1")
+            comment = "COMMENT 'Formerly:\nPRIMARY KEY(id)'"
+            self.sql(f"CREATE TABLE bank.{table} (id INT, {columns}) {model} KEY(id) {comment} DISTRIBUTED BY HASH(id) BUCKETS 1")
             self.sql(f"INSERT INTO bank.{table} VALUES (1, 1, 'kept'), (2, 3, 'old'), (3, 4, NULL), (3, 4, NULL), (4, 5, 'x')")
             self.sql(f"DELETE FROM bank.{table} WHERE id > 1")
             self.sql(f"INSERT INTO bank.{table} VALUES (2, 2, 'later'), (4, 5, 'x')")

@@ -216,7 +216,8 @@ async fn send(
             Some((v1::WriteMessage { kind: batch.map(write_message::Kind::Batch) }, rows))
         }
     });
-    let mut client = TabletsClient::new(deps.cluster.channel(address)?).max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let mut client =
+        TabletsClient::new(deps.cluster.load_channel(address)?).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let request = addressee::request_for(address, tokio_stream::once(open).chain(batches));
     let written = links::guard(address, links::PATIENCE, client.write(request)).await;
     if written

@@ -118,9 +118,10 @@ impl<'a> Run<'a> {
             self.record_step(state, Step::Restoring)?;
         }
         if state.step == Step::Restoring {
+            // Before the restore, which would otherwise warn that the database lacks them.
+            self.add_properties(&state.request.database).await?;
             let mut attempts = Attempts::default();
             while !self.restore(state, &mut attempts).await? {}
-            self.add_properties(&state.request.database).await?;
             self.record_step(state, Step::Restored)?;
         }
         if state.snapshot.is_empty() {

@@ -99,6 +99,14 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_key_is_named_by_its_line_only() {
+        let mut given = Given::default();
+        given.places.insert("c2VjcmV0".to_owned(), "f, line 3,".to_owned());
+        let unknown = Error::invalid("property 'c2VjcmV0' is unknown").with_reason(Reason::UnknownProperty);
+        assert_eq!(given.without_unknown_key(unknown).message(), "the property in f, line 3, is unknown");
+    }
+
+    #[test]
     fn an_oversized_file_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(MAX_FILE_BYTES + 1).unwrap();

@@ -172,7 +172,7 @@ pub const MAX_QUERY_WORKERS: usize = 64;
 pub const QUERY_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Memory of each worker that does not count against `query_memory_mb`: its runtime, function registry and buffers.
 pub const QUERY_WORKER_BASE_BYTES: usize = 32 << 20;
-/// Maximum CPU time for planning one query, including constant folding.
+/// Maximum CPU time for planning one query, including constant folding. Queries of wide tables get more.
 pub const MAX_PLANNING_CPU: Duration = Duration::from_secs(10);
 /// Maximum operators in a logical plan, with views and CTEs expanded.
 pub const MAX_PLAN_NODES: usize = 10_000;

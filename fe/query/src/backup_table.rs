@@ -17,6 +17,9 @@ use datafusion::physical_plan::ExecutionPlan;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The columns that hold users' names, where the text `NULL` is a name like any other.
+const NAME_COLUMNS: [&str; 6] = ["archive_repository", "copy_repository", "db_name", "label", "name", "repository"];
+
 #[derive(Debug)]
 pub(crate) struct BackupTable {
     name: String,
@@ -48,7 +51,10 @@ impl BackupTable {
         let time = |text: &str| to_local(calendar::parse_datetime(text.trim_end_matches(" UTC").as_bytes(), 3)?, zone);
         let array = |field: &Arc<Field>| -> Result<ArrayRef> {
             let at = names.iter().position(|name| name.eq_ignore_ascii_case(&field.name().replace('_', "")));
-            let cells = rows.iter().map(|row| row.get(at?)?.as_deref().filter(|cell| !["", "NULL"].contains(cell)));
+            let is_name = NAME_COLUMNS.contains(&field.name().as_str())
+                || (self.name == "snapshots" && field.name() == "snapshot");
+            let is_value = |cell: &&str| !cell.is_empty() && (is_name || *cell != "NULL");
+            let cells = rows.iter().map(|row| row.get(at?)?.as_deref().filter(is_value));
             Ok(match field.data_type() {
                 DataType::Timestamp(..) => {
                     Arc::new(TimestampMicrosecondArray::from_iter(cells.map(|cell| time(cell?))))

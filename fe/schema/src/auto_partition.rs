@@ -4,6 +4,7 @@
 
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits::MAX_TEXT_BYTES;
 use coffer_table::calendar::{self, DAY_US, FIRST_DAY, LAST_DAY};
 use coffer_table::{Bound, ColumnType, KeyRange, ListValue, Scalar};
 use std::collections::{BTreeSet, HashSet};
@@ -129,6 +130,17 @@ fn list_name(key: &[ListValue], kinds: &[ColumnType]) -> String {
     name
 }
 
+/// Refuses a new list partition with a value that is too long to keep in the metadata.
+pub fn check_list_values(name: &str, range: &KeyRange) -> Result<()> {
+    let is_long = |value: &ListValue| matches!(value, ListValue::Text(text) if text.len() > MAX_TEXT_BYTES);
+    if range.list.iter().flatten().any(is_long) {
+        return Err(Error::limit(format!(
+            "a value of list partition {name} is too long: the limit is {MAX_TEXT_BYTES} bytes; partition by shorter values"
+        )));
+    }
+    Ok(())
+}
+
 /// The partitions that `keys` need and the table lacks. Omits a period that overlaps an existing partition.
 pub fn missing(table: &Table, keys: &[Vec<ListValue>]) -> Result<Vec<(String, KeyRange)>> {
     let Some(rule) = table.properties.get(AUTO_PARTITION) else { return Ok(Vec::new()) };
@@ -142,6 +154,7 @@ pub fn missing(table: &Table, keys: &[Vec<ListValue>]) -> Result<Vec<(String, Ke
         if !seen.insert(range.clone()) || (rule != Rule::List && existing().any(|other| other.overlaps(&range))) {
             continue;
         }
+        check_list_values(&name, &range)?;
         let mut candidates = std::iter::once(name.clone()).chain((2..).map(|number| format!("{name}_{number}")));
         made.extend(candidates.find(|name| names.insert(name.to_ascii_lowercase())).map(|name| (name, range)));
     }

@@ -460,6 +460,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_503_without_a_body_is_throttling_only_for_head() {
+        use aws_sdk_s3::error::ErrorMetadata;
+        use aws_sdk_s3::operation::get_object::GetObjectError;
+        use aws_sdk_s3::primitives::SdkBody;
+        let request = Request {
+            doing: "stat s3://b/k".to_owned(),
+            endpoint: "http://h".to_owned(),
+            bucket: "b".to_owned(),
+            has_keys: true,
+            has_role: false,
+            bucket_in_host: false,
+        };
+        let answer = || HttpResponse::new(503.try_into().unwrap(), SdkBody::empty());
+        let nothing = || ErrorMetadata::builder().build();
+        let head = request.failed(SdkError::service_error(HeadObjectError::generic(nothing()), answer()));
+        let get = request.failed(SdkError::service_error(GetObjectError::generic(nothing()), answer()));
+        assert_eq!([head.error.reason(), get.error.reason()], [Some(Reason::Throttled), None]);
+    }
+
+    #[test]
     fn only_absent_credentials_count_as_denied() {
         let nobody =
             "the credential provider was not enabled: no credentials found in chain. Attempted: Environment: not set";

@@ -104,6 +104,11 @@ async fn the_tables_and_the_status_show_backups_and_never_hide_a_repository() ->
         sql.table("SELECT name FROM information_schema.backup_schedules WHERE last_error IS NULL").await?,
         [["d"]]
     );
+    sql.run("CREATE DATABASE `NULL`").await?;
+    let named_null = "SELECT count(*) FROM information_schema.protection WHERE db_name IS NULL";
+    assert_eq!(sql.scalar(named_null).await?, "0");
+    assert_eq!(sql.scalar("SELECT db_name FROM information_schema.protection WHERE db_name = 'NULL'").await?, "NULL");
+    sql.run("DROP DATABASE `NULL` FORCE").await?;
     sql.run("CREATE USER eve").await?;
     assert_eq!(
         site.cluster

@@ -50,7 +50,7 @@ impl Migration {
         };
         let (source, target) = tokio::try_join!(builder().start(), builder().start())?;
         let mut sql = source.sql();
-        sql.run("CREATE DATABASE shop").await?;
+        sql.run("CREATE DATABASE shop PROPERTIES (\"replication_num\" = \"2\")").await?;
         for table in ["sales", "stock"] {
             // Make the table colocated: the restore removes that property and reports a warning.
             let properties = format!("\"colocate_with\" = \"{table}\", \"replication_num\"");
@@ -166,6 +166,7 @@ async fn migrate(moving: &Migration) -> Outcome {
     assert!(partitions.iter().any(|one| one["table"] == "sold" && one["outcome"] == "equal"), "{partitions:?}");
     let warned = report["restore"]["warnings"].as_str().context("warnings")?;
     assert!(warned.contains("colocate_with") && shown.contains(warned), "{report} {shown}");
+    assert!(!warned.contains("keeps its properties"), "{warned}");
     assert_eq!(std::fs::read_to_string(moving.path("report.txt"))?, String::from_utf8(output.stdout)?);
 
     let (mut source, mut target) = (moving.source.sql(), moving.target.sql());

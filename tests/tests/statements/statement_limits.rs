@@ -216,11 +216,14 @@ async fn stored_texts_have_limits() -> Outcome {
     let (_cluster, mut sql) = start(256).await?;
     let long = "x".repeat((64 << 10) + 1);
     sql.run("CREATE USER u").await?;
+    sql.run("CREATE TABLE auto (s VARCHAR(70000) NOT NULL) AUTO PARTITION BY LIST (s) ()").await?;
     for statement in [
         format!("CREATE VIEW v COMMENT '{long}' AS SELECT 1 AS a"),
         format!("CREATE VIEW v (a COMMENT '{long}') AS SELECT 1"),
         format!("CREATE TABLE t (k INT, s STRING DEFAULT '{long}')"),
         format!("ALTER TABLE n ADD COLUMN s STRING DEFAULT '{long}'"),
+        format!("CREATE TABLE t (s VARCHAR(70000)) PARTITION BY LIST (s) (PARTITION p VALUES IN ('{long}'))"),
+        format!("INSERT INTO auto VALUES ('{long}')"),
         format!("GRANT SELECT_PRIV ON d.{long} TO u"),
         format!("GRANT SELECT_PRIV ON {long}.* TO u"),
     ] {

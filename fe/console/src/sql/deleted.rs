@@ -127,3 +127,16 @@ impl Deletion {
 fn time(ms: i64) -> String {
     quote(&format!("{} UTC", format::exact_time(ms)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_widest_table_is_compared_in_short_chains() {
+        let columns = Vec::from_iter((0..4_096).map(|at| (format!("c{at}"), false)));
+        let condition = Identity { columns, is_unique: false, merged: None }.same_as("live");
+        let chains = Vec::from_iter(condition.split(") AND (").map(|chain| chain.matches("<=>").count()));
+        assert_eq!(chains, [64; 64]);
+    }
+}

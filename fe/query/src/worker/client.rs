@@ -9,6 +9,7 @@ use super::pool::{Lease, Pool};
 use super::process::{Process, Worker, unexpected};
 use super::protocol::{self, Action, Command, Failure, Reply, Setup};
 use crate::lookup::{Metadata, Snapshot};
+use crate::scan::pin::Pinned;
 use crate::scan::source::{Batches, Health, Reports};
 use crate::{Described, QueryStream, Request};
 use arrow::array::RecordBatch;
@@ -16,12 +17,15 @@ use coffer_fe_cluster::config::Config;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_PLANNING_CPU;
 use futures::{StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const COLUMNS_PER_PLANNING_SECOND: usize = 40;
 
 #[derive(Clone)]
 pub(crate) struct Workers {
@@ -70,9 +74,10 @@ impl Workers {
         let mut lease = self.pool.lease().await?;
         lease.worker.send(&protocol::encode(&Command::Run(action, request))?).await?;
         let process = Arc::clone(&lease.worker.process);
+        let most_columns = AtomicUsize::new(0);
         let reply = tokio::select! {
-            reply = self.answer_lookups(&mut lease.worker, snapshot) => reply?,
-            error = planning_limit(&process) => return Err(error),
+            reply = self.answer_lookups(&mut lease.worker, snapshot, &most_columns) => reply?,
+            error = planning_limit(&process, &most_columns) => return Err(error),
         };
         if let Reply::Failed(failure) = reply {
             lease.release();
@@ -81,8 +86,14 @@ impl Workers {
         Ok((lease, reply))
     }
 
-    /// Answers the worker's catalog lookups, and returns its first reply that is not a lookup.
-    async fn answer_lookups(&self, worker: &mut Worker, snapshot: Arc<Snapshot>) -> Result<Reply> {
+    /// Answers the worker's catalog lookups, and returns its first reply that is not a lookup. Raises
+    /// `most_columns` to the width of each table that the statement reads.
+    async fn answer_lookups(
+        &self,
+        worker: &mut Worker,
+        snapshot: Arc<Snapshot>,
+        most_columns: &AtomicUsize,
+    ) -> Result<Reply> {
         loop {
             let lookup = match worker.reply().await? {
                 Reply::Lookup(lookup) => lookup,
@@ -96,26 +107,42 @@ impl Workers {
             let (snapshot, health) = (Arc::clone(&snapshot), Arc::clone(&self.health));
             // Use a blocking thread, because a table may have hundreds of thousands of tablets.
             let answer = tokio::task::spawn_blocking(move || {
-                let resolved = snapshot.resolve(lookup).map(|pinned| {
+                let resolved = snapshot.resolve(lookup);
+                let columns = resolved.as_ref().map_or(0, widest_table);
+                let resolved = resolved.map(|pinned| {
                     let reports = Reports::about(&pinned, health.as_ref());
                     (pinned, reports)
                 });
-                protocol::encode(&Command::Resolved(resolved.map_err(Failure::from)))
+                (protocol::encode(&Command::Resolved(resolved.map_err(Failure::from))), columns)
             });
-            worker.send(&answer.await.map_err(|error| Error::bug(format!("catalog lookup: {error}")))??).await?;
+            let (answer, columns) = answer.await.map_err(|error| Error::bug(format!("catalog lookup: {error}")))?;
+            most_columns.fetch_max(columns, Ordering::Relaxed);
+            worker.send(&answer?).await?;
         }
     }
 }
 
-/// Returns an error once planning exceeds `MAX_PLANNING_CPU`. Uses CPU time, so that machine load fails no query.
-async fn planning_limit(process: &Process) -> Error {
-    let allowed = process.cpu_time() + MAX_PLANNING_CPU;
+fn widest_table(pinned: &Pinned) -> usize {
+    let read = pinned.databases.values().flat_map(BTreeMap::values).filter(|table| table.readable);
+    read.map(|pinned| pinned.table.schema.columns.len()).max().unwrap_or(0)
+}
+
+/// DataFusion finds a column by going through the whole schema, so planning takes time in the square of a table's
+/// width. Rewriting the statement cannot avoid that, and the limit allows for it.
+fn allowed_planning_cpu(columns: usize) -> Duration {
+    MAX_PLANNING_CPU + Duration::from_secs((columns / COLUMNS_PER_PLANNING_SECOND) as u64)
+}
+
+/// Returns an error once planning has taken too long. Uses CPU time, so that machine load fails no query.
+async fn planning_limit(process: &Process, most_columns: &AtomicUsize) -> Error {
+    let started = process.cpu_time();
     loop {
         tokio::time::sleep(CPU_CHECK_INTERVAL).await;
-        if process.cpu_time() > allowed {
+        let allowed = allowed_planning_cpu(most_columns.load(Ordering::Relaxed));
+        if process.cpu_time() > started + allowed {
             return Error::limit(format!(
                 "the query exceeds the planning time limit of {} s; simplify its expressions or split it into several statements",
-                MAX_PLANNING_CPU.as_secs()
+                allowed.as_secs()
             ));
         }
     }
@@ -149,4 +176,14 @@ async fn receive(mut lease: Lease, sender: mpsc::Sender<RecordBatch>) -> Result<
     };
     lease.release();
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wide_tables_get_more_time_for_planning() {
+        assert_eq!([0, 39, 400, 4_096].map(|columns| allowed_planning_cpu(columns).as_secs()), [10, 10, 20, 112]);
+    }
 }

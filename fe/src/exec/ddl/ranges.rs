@@ -146,7 +146,8 @@ fn listed(name: &str, keys: &[Vec<BoundText>], kinds: &[ColumnType]) -> Result<K
         }
         list.push(key);
     }
-    Ok(KeyRange::of_list(list))
+    let range = KeyRange::of_list(list);
+    coffer_fe_schema::auto_partition::check_list_values(name, &range).map(|()| range)
 }
 
 fn shown(key: &[ListValue], kinds: &[ColumnType]) -> String {

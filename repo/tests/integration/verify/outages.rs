@@ -44,3 +44,13 @@ async fn a_trial_of_the_storage_names_what_fails_and_leaves_nothing() {
         assert!(objects_of(&*store).await == fixture.objects, "{refused}");
     }
 }
+
+#[tokio::test]
+async fn a_directory_bucket_passes_the_trial_although_it_lists_only_folders() {
+    let fixture = Fixture::new(false).await;
+    let refusing = Faulty::new(store_of(&fixture.objects).await, |call| {
+        (call.operation == "list" && call.path.ends_with("__repo_info"))
+            .then(|| Error::invalid("InvalidRequest: only prefixes that end in a delimiter are supported"))
+    });
+    assert_eq!(fixture.open(Arc::new(refusing)).await.unwrap().try_storage(false).await, [""; 0]);
+}
