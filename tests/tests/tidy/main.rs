@@ -435,9 +435,9 @@ fn every_cause_of_health_has_a_test_of_its_advice() {
     let names =
         Vec::from_iter(arms.filter_map(|line| line.split_once("=> ")).map(|(_, name)| name.trim_end_matches(',')));
     assert!(names.contains(&"\"DAMAGED\""), "the causes have moved: {names:?}");
-    let places = ["tests/tests", "fe/backup/src/status/problems/tests.rs"].map(|place| root().join(place));
+    let places = ["tests/tests", "fe/backup/src/status/problems/tests.rs"];
     let files = sources().into_iter().filter(|path| places.iter().any(|place| path.starts_with(place)));
-    let tests = String::from_iter(files.map(|path| read(&path)));
+    let tests = String::from_iter(files.map(|path| read(&root().join(path))));
     let calls = ["advice::reported(", "one_problem(cluster", "resolve(cluster", "problem.causes"];
     let is_tested =
         |name: &str| tests.lines().any(|line| line.contains(name) && calls.iter().any(|call| line.contains(call)));

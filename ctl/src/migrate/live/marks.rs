@@ -34,7 +34,8 @@ pub(super) const MOVED_SNAPSHOT: &str = "cofferctl.moved_snapshot";
 /// On the source, from the write pause on: the target's address, and the database that coordinates the cutover.
 pub(super) const MOVED_ADDRESS: &str = "cofferctl.moved_address";
 pub(super) const MOVED_WITH: &str = "cofferctl.moved_with";
-/// On the source, during the write pause: the options that a repetition of the cutover needs, for `cofferctl status`.
+/// On the source, from the write pause until the target is known to be open: the options that a repetition of the
+/// cutover needs. `cofferctl status` reports an unfinished cutover for as long as it is set.
 pub(super) const MOVED_OPTIONS: &str = "cofferctl.moved_options";
 
 /// Whether the target's snapshot differs from the one it held when the cutover committed, as after a metadata recovery.
@@ -166,10 +167,15 @@ pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Cha
         (MOVED_TO, get(target, MIGRATION)),
         (MOVED_SNAPSHOT, get(target, STANDBY_SNAPSHOT)),
         (WAS_READ_ONLY, ""),
-        (MOVED_OPTIONS, ""),
         (&*standby_key(target), ""),
     ];
     Change::new(source, &[CUTOVER, READ_ONLY, MOVED_WITH], &set)
+}
+
+/// Records on a committed source that its target is open. `None` if there is nothing to record.
+pub(super) fn confirm(source: &Properties) -> Option<Change> {
+    let is_pending = phase(source).0 == Phase::Committed && source.contains_key(MOVED_OPTIONS);
+    is_pending.then(|| Change::new(source, &[CUTOVER], &[(MOVED_OPTIONS, "")]))
 }
 
 /// Makes `target` the standby of `source`, and clears the properties left by any earlier migration from or to it.
@@ -179,6 +185,7 @@ pub(super) fn adopt(target: &Properties, source: &str, migration: &str) -> Chang
         [READ_ONLY, STANDBY_OWNER, LABELS, POSITION, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO].map(|key| (key, "")),
     );
     set.extend([MOVED_SNAPSHOT, MOVED_ADDRESS, MOVED_WITH, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP].map(|key| (key, "")));
+    set.push((MOVED_OPTIONS, ""));
     set.extend(target.keys().filter(|key| key.starts_with(STANDBY_PREFIX)).map(|key| (key.as_str(), "")));
     Change::new(target, &[STANDBY, MIGRATION, OPENED], &set)
 }

@@ -19,7 +19,6 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::drill::DRILL_EVERY;
 use coffer_fe_meta::catalog::extensions::Extensions;
 use coffer_fe_meta::catalog::job::RestoreState;
-use coffer_fe_meta::catalog::migration::Role;
 use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::job_summary::{JobSummary, Kind};
@@ -186,7 +185,7 @@ pub(crate) fn assess(state: &State, database: &Database, observed: Observed<'_>)
         unreadable,
         lost_tablets,
         has_moved,
-        is_moving: matches!(Role::of(&database.properties), Some(Role::Moving(_))),
+        is_moving: migration::is_in_cutover(database),
         has_wrong_rows: state.found_wrong_rows(database.id),
     }
 }

@@ -72,10 +72,27 @@ fn usual_interval(passes: &[u64]) -> Option<u64> {
     gaps.get(gaps.len().checked_sub(1)? / 2).copied()
 }
 
+/// Whether a cutover has stopped the writes here, and has not yet confirmed that its target takes them.
+pub(super) fn is_in_cutover(database: &Database) -> bool {
+    match Role::of(&database.properties) {
+        Some(Role::Moving(_)) => true,
+        Some(Role::Moved(_)) => database.properties.contains_key(MOVED_OPTIONS),
+        _ => false,
+    }
+}
+
 /// A mere note has the status `Empty`, which the caller raises if the database has a backup.
 pub(super) fn findings(state: &State, database: &Database, now_ms: u64) -> Vec<Finding> {
     let mut found = Vec::new();
     match Role::of(&database.properties) {
+        Some(Role::Moved(target)) if is_in_cutover(database) => {
+            let command = cutover_command(state, database, target);
+            let text = format!(
+                "A cutover to {target} has ended its writes here, but may not have opened it there. If it no longer runs, \
+                 finish it with: {command}"
+            );
+            return vec![Finding::new(Status::Ok, Cause::Paused, text).about(Origin::Cutover(command))];
+        }
         Some(Role::Moved(target)) => {
             return vec![Finding::note(
                 Status::Empty,
@@ -120,7 +137,7 @@ fn cutover_command(state: &State, database: &Database, target: &str) -> String {
     let last = state.backups.values().rev().find(|job| job.db == database.id && job.is_for_migration());
     let repository = last.and_then(|job| state.repositories.get(&job.repository)).map_or("REPOSITORY", |one| &one.name);
     // Whoever may alter the database can set its properties, and an operator pastes this command into a shell.
-    let is_plain = |text: &&str| text.chars().all(|letter| letter.is_alphanumeric() || " -_.:,[]".contains(letter));
+    let is_plain = |text: &&str| text.chars().all(|letter| letter.is_alphanumeric() || " -_.:,=[]".contains(letter));
     let recorded = database.properties.get(MOVED_OPTIONS).map(String::as_str).filter(is_plain);
     let mut options = Vec::from_iter(recorded.map(str::to_owned));
     if !recorded.is_some_and(|text| text.contains("--all-databases")) {

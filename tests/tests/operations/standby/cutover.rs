@@ -104,11 +104,11 @@ async fn a_killed_cutover_is_finished_by_the_next_run() -> Outcome {
             assert_eq!(is_writable(&pair.source).await?, !in_pause);
             let health = pair.source.sql().query("SHOW PROC '/protection'").await?.remove(0);
             let is_reported =
-                health.get("Verdict") == "AT_RISK" && health.get("Detail").contains("--repository r --database shop");
+                health.get("Verdict") == "AT_RISK" && health.get("Detail").contains("--max-pause 60s --database shop");
             assert_eq!(is_reported, in_pause, "{health:?}");
             let problems = pair.source.sql().query("SHOW PROC '/problems'").await?;
             let step = problems.iter().find(|row| row.get("Kind") == "CUTOVER").map(|row| row.get("Steps"));
-            assert_eq!(step.map(|step| step.ends_with("--repository r --database shop")), in_pause.then_some(true));
+            assert_eq!(step.map(|step| step.ends_with("--max-pause 60s --database shop")), in_pause.then_some(true));
             assert!(definition(&pair.target).await?.contains("\"standby\" = \"true\""));
             std::fs::remove_file(hold)?;
             cluster.sql().job_finished(&format!("SHOW {kind} FROM shop")).await?;
@@ -119,6 +119,15 @@ async fn a_killed_cutover_is_finished_by_the_next_run() -> Outcome {
     let rows = fingerprint(&mut pair.target.sql(), "shop.sales").await?;
     assert_eq!(rows, fingerprint(&mut pair.source.sql(), "shop.sales").await?);
     assert_eq!(rows[0], (FIRST_ROWS + 20).to_string());
+    assert_eq!(verdict_and_step(&pair).await?, ("MOVED".to_owned(), None));
+
+    // What a kill leaves on the source between the commit and the confirmation that the target is open.
+    pair.source.sql().run("ALTER DATABASE shop SET PROPERTIES ('cofferctl.moved_options' = '--max-pause 9s')").await?;
+    let (verdict, step) = verdict_and_step(&pair).await?;
+    assert_eq!(verdict, "AT_RISK");
+    assert!(step.as_ref().is_some_and(|step| step.ends_with("--max-pause 9s --database shop")), "{step:?}");
+    pair.run(&["--cutover"], 0).await?;
+    assert_eq!(verdict_and_step(&pair).await?, ("MOVED".to_owned(), None));
     Ok(())
 }
 
@@ -320,4 +329,11 @@ async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> 
         Ok(())
     })
     .await
+}
+
+/// The source's verdict, and the command that it prints for an unfinished cutover.
+async fn verdict_and_step(pair: &Pair) -> anyhow::Result<(String, Option<String>)> {
+    let verdict = pair.source.sql().query("SHOW PROC '/protection'").await?.remove(0).get("Verdict").to_owned();
+    let problems = pair.source.sql().query("SHOW PROC '/problems'").await?;
+    Ok((verdict, problems.iter().find(|row| row.get("Kind") == "CUTOVER").map(|row| row.get("Steps").to_owned())))
 }

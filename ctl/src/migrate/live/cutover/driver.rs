@@ -1,7 +1,7 @@
 //! Reads both clusters and runs the steps that the [`Group`] decides on, until every database has an outcome.
 
 use super::group::{Group, Steps};
-use super::machine::{Facts, Step};
+use super::machine::{Facts, Outcome, Step};
 use super::member::Member;
 use crate::migrate::board::Board;
 use crate::migrate::command::{Command, at_a_time, in_parallel};
@@ -163,6 +163,28 @@ impl<'a> Driver<'a> {
         let new = self.admission.new_links().await?;
         self.add(new);
         Ok(results)
+    }
+
+    /// Tells the source which of its databases are open on the target. It gives up at the first failure.
+    pub(super) async fn confirm(&mut self) {
+        let (failure, mut work) = (&OnceLock::new(), Vec::new());
+        for member in self.members.iter_mut().filter(|one| self.group.outcomes[one.name()] == Outcome::Moved) {
+            let one = async move {
+                if failure.get().is_none()
+                    && let Err(error) = member.confirm().await
+                {
+                    failure.get_or_init(|| error);
+                }
+            };
+            work.push(one.boxed());
+        }
+        in_parallel(self.command.args, work).await;
+        if let Some(error) = failure.get() {
+            screen::stderr_line(&format!(
+                "warning: the source was not told that the target is open: {error}. Its status reports an unfinished \
+                 cutover until you run the command again"
+            ));
+        }
     }
 
     pub(super) async fn clean_up(&mut self) {

@@ -3,9 +3,10 @@
 use super::machine::Step;
 use super::report::VerifiedPass;
 use crate::cli::MigrateArgs;
-use crate::migrate::live::link::{Link, alter};
-use crate::migrate::live::marks::{MOVED_ADDRESS, MOVED_OPTIONS};
+use crate::migrate::live::link::{Link, alter, inspect};
+use crate::migrate::live::marks::{self, Change, MOVED_ADDRESS, MOVED_OPTIONS};
 use crate::migrate::live::verify::{Before, Goal, Verified};
+use crate::migrate::side::Cluster;
 use coffer_stdx::{Error, Result};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -30,6 +31,7 @@ impl Member {
         let mut options = Vec::from_iter(args.to_repository.iter().map(|name| format!("--to-repository {name}")));
         options.extend(args.is_for_all().then(|| "--all-databases".to_owned()));
         options.extend(args.accounts.then(|| "--accounts".to_owned()));
+        options.extend(args.restore_properties.iter().map(|(key, value)| format!("--restore-property {key}={value}")));
         options.push(format!("--max-pause {}s", args.max_pause.as_millis().div_ceil(1_000)));
         Member {
             link,
@@ -59,10 +61,14 @@ impl Member {
             Step::LastPass => return self.last_pass(paused_at.unwrap_or_else(Instant::now), max_pause).await,
             Step::Wait | Step::Finish(_) => return Ok(()),
         };
-        let late = format!("the {} did not answer within {} s", cluster.role, ALTER_TIMEOUT.as_secs());
-        timeout(ALTER_TIMEOUT, alter(cluster, &self.link.request.database, &change))
-            .await
-            .map_err(|_| Error::timeout(late))?
+        alter_in_time(cluster, &self.link.request.database, &change).await
+    }
+
+    /// Tells the source that the target is open.
+    pub(super) async fn confirm(&mut self) -> Result<()> {
+        let Link { source, request, .. } = &mut self.link;
+        let Some(change) = marks::confirm(&inspect(source, &request.database).await?) else { return Ok(()) };
+        alter_in_time(source, &request.database, &change).await
     }
 
     async fn last_pass(&mut self, paused_at: Instant, max_pause: Duration) -> Result<()> {
@@ -102,4 +108,9 @@ impl Member {
         self.passes.push(pass);
         Ok(())
     }
+}
+
+async fn alter_in_time(cluster: &mut Cluster, database: &str, change: &Change) -> Result<()> {
+    let late = format!("the {} did not answer within {} s", cluster.role, ALTER_TIMEOUT.as_secs());
+    timeout(ALTER_TIMEOUT, alter(cluster, database, change)).await.map_err(|_| Error::timeout(late))?
 }

@@ -44,6 +44,7 @@ pub(super) async fn run(command: &Command<'_>, admission: Admission<'_>, mut lin
     driver.add(links);
     board.show_during(driver.drive().boxed()).await;
     let code = conclude(command, &mut driver).await?;
+    driver.confirm().await;
     if code != ExitCode::FAILURE {
         driver.clean_up().await;
     }
