@@ -4,5 +4,5 @@ pub mod properties;
 mod table;
 mod view;
 
-pub use table::{Table, create_table};
+pub use table::{Table, create_table, partition_values};
 pub use view::create_view;

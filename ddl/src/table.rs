@@ -109,7 +109,9 @@ fn partitions(table: &Table<'_>) -> String {
     let mut parts: Vec<(&KeyRange, String)> = table
         .partitions
         .iter()
-        .map(|(name, range)| (*range, format!("PARTITION {} VALUES {}", quote_identifier(name), values(range, &kinds))))
+        .map(|(name, range)| {
+            (*range, format!("PARTITION {} VALUES {}", quote_identifier(name), partition_values(range, &kinds)))
+        })
         .collect();
     parts.sort_by(|(left, _), (right, _)| left.lower.cmp(&right.lower));
     let lines: Vec<String> = parts.into_iter().map(|(_, line)| line).collect();
@@ -150,7 +152,7 @@ PARTITION BY RANGE({columns})
 
 /// The VALUES clause of a partition. A range that starts at the minimum is printed as LESS THAN. That parses back to
 /// the same lower bound, because ranges do not overlap and so no other range ends below it.
-fn values(range: &KeyRange, kinds: &[ColumnType]) -> String {
+pub fn partition_values(range: &KeyRange, kinds: &[ColumnType]) -> String {
     if !range.list.is_empty() {
         let value = |(value, kind): (&ListValue, &ColumnType)| match value {
             ListValue::Null => "NULL".to_owned(),

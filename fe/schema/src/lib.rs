@@ -12,3 +12,5 @@ pub mod periods;
 pub mod placement;
 pub mod properties;
 pub mod text;
+
+pub use coffer_ddl::partition_values;

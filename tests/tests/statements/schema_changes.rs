@@ -401,7 +401,10 @@ async fn an_old_partition_gets_the_later_changes_of_its_table_and_another_table_
     assert_eq!(line(&mut sql, "SELECT x, y FROM d.twin").await?, "NULL,6");
 
     sql.run(&create("e.t", ", y INT MAX DEFAULT '9'")).await?;
-    let refusal = sql.error(&restore("e", "cold", "ON (t PARTITION (old))", &cold, "")).await?.message;
+    sql.run("ALTER TABLE e.t DROP PARTITION old FORCE").await?;
+    let shortened = sql.error(&restore("e", "cold", "ON (t PARTITION (old))", &cold, "")).await?.message;
+    assert!(shortened.contains("Run SHOW WARNINGS"), "{shortened}");
+    let refusal = sql.query("SHOW WARNINGS").await?.remove(0).get("Message").to_owned();
     for statement in refusal.split_once("then run: ").unwrap().1.split_inclusive(';') {
         sql.query(statement).await?;
     }

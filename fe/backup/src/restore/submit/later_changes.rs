@@ -15,11 +15,14 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
-use coffer_fe_schema::indexes;
+use coffer_fe_schema::{indexes, partition_values};
 use coffer_fe_sql::ast::Objects;
 use coffer_fe_sql::quote_identifier as name;
 use coffer_repo::{SnapshotId, TableMeta};
 use coffer_table::{Aggregate, Column, ColumnType, Schema};
+
+/// A client is sent at most this much of an error. The middle of a longer one is left out, but never its lead.
+const WHOLE_ERROR_BYTES: usize = 511;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Extent {
@@ -220,20 +223,53 @@ fn refusal(database: &str, existing: &Table, saved: &TableMeta, difference: &str
             "RESTORE SNAPSHOT {database}.{label} FROM {repository} {on} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"wait\" = \"true\");"
         ),
     };
-    let lacking = saved.schema.columns.iter().map(|column| &column.name);
-    let lacking = list(&mut lacking.filter(|column| !is_shared(column) && !column.starts_with("__")));
-    let left_out = match lacking.is_empty() {
-        true => lacking,
-        false => format!(
-            " The INSERT below leaves out {lacking}, which the table lacks: add what belongs into another column."
-        ),
-    };
-    Error::conflict(format!(
+    let refused = format!(
         "Table {} already exist but with different schema: {difference}. Nothing proves that it is the backed-up table after \
-         ALTER TABLE.{left_out} INSERT adds to the rows that are there, so give the table empty partitions for them, then run: {restore} INSERT INTO {database}.{table} ({columns}) \
-         SELECT {columns} FROM {database}.{other};",
+         ALTER TABLE.",
         existing.name
-    ))
+    );
+    let additions =
+        missing_partitions(existing, saved).map(|part| format!("ALTER TABLE {database}.{table} ADD {part}; "));
+    let advice = format!(
+        "{}INSERT adds to the rows that are there, so empty their partitions, then run: {restore} {}INSERT INTO \
+         {database}.{table} ({columns}) SELECT {columns} FROM {database}.{other};",
+        gaps_of_insert(existing, saved),
+        String::from_iter(additions)
+    );
+    if refused.len() + advice.len() < WHOLE_ERROR_BYTES {
+        return Error::conflict(format!("{refused} {advice}"));
+    }
+    Error::conflict(advice).with_lead(format!("{refused} Run SHOW WARNINGS to see the following statements in full"))
+}
+
+/// The definitions of the saved partitions for whose rows `existing` has no place.
+fn missing_partitions<'a>(existing: &'a Table, saved: &'a TableMeta) -> impl Iterator<Item = String> + 'a {
+    let kinds = existing.partition_kinds();
+    let column = |name: &String| Some(saved.schema.columns[saved.schema.index_of(name)?].kind);
+    let is_alike = saved.partition_columns.iter().map(column).eq(kinds.iter().copied().map(Some));
+    saved.partitions.iter().filter(move |_| is_alike).filter_map(move |partition| {
+        let range = partition.range.as_ref()?;
+        let is_taken = existing.partitions.values().any(|one| {
+            one.name.eq_ignore_ascii_case(&partition.name)
+                || one.range.as_ref().is_some_and(|here| here.overlaps(range))
+        });
+        (!is_taken).then(|| format!("PARTITION {} VALUES {}", name(&partition.name), partition_values(range, &kinds)))
+    })
+}
+
+/// Sentences on the columns that only one of the tables has, where the user must decide what the INSERT does.
+fn gaps_of_insert(existing: &Table, saved: &TableMeta) -> String {
+    let only_in = |schema: &Schema, other: &Schema, matters: fn(&Column) -> bool| {
+        let is_alone = |column: &&Column| other.index_of(&column.name).is_none() && !column.name.starts_with("__");
+        let names = schema.columns.iter().filter(is_alone).filter(|column| matters(column));
+        Some(Vec::from_iter(names.map(|column| name(&column.name))).join(", ")).filter(|names| !names.is_empty())
+    };
+    let left_out = only_in(&saved.schema, &existing.schema, |_| true).map(|names| {
+        format!("The INSERT leaves out {names}, which the table lacks: add what belongs into another column. ")
+    });
+    let required = only_in(&existing.schema, &saved.schema, |column| !column.nullable && column.default.is_none())
+        .map(|names| format!("Add a value to the INSERT for {names}, which is NOT NULL without a default. "));
+    left_out.into_iter().chain(required).collect()
 }
 
 #[cfg(test)]
