@@ -259,13 +259,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     fn parts<'t>(&self, sql: &'t str) -> Result<Vec<&'t str>, ServerError> {
         let parts = split::statements(sql);
         match parts[..] {
-            [_, second, ..] if !self.multi => {
-                let near: String = second.chars().take(80).collect();
-                Err(SYNTAX.error(format!(
-                    "You have an error in your SQL syntax near '{near}': \
-                     several statements in one text need a client that says CLIENT_MULTI_STATEMENTS"
-                )))
-            }
+            // The second statement is not quoted, because it may hold a password, or be the rest of one.
+            [_, _, ..] if !self.multi => Err(SYNTAX.error(
+                "You have an error in your SQL syntax near the first ';': \
+                 several statements in one text need a client that says CLIENT_MULTI_STATEMENTS",
+            )),
             _ if parts.len() > split::MAX_STATEMENTS => Err(SYNTAX.error(format!(
                 "a text with more than {} statements is not supported: send them in several texts",
                 split::MAX_STATEMENTS

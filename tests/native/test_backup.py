@@ -69,6 +69,8 @@ class Backup(Case):
         report = self.wait(self.launch(*SHOP, "--exclude-table", "shop.hive"))
         self.assertEqual((report["backups"][0]["left_out"], report["warnings"]), (["hive"], []))
         self.assertEqual(self.wholeness(), [False, False])
+        report = self.wait(self.launch(*SHOP, "--exclude-table", "shop.hive", "--exclude-table", "shop.typo"))
+        self.assertEqual(report["warnings"], ["--exclude-table shop.typo has left nothing out; check its spelling"])
 
     def test_passing_refusals_are_waited_out_and_admin_is_not_needed(self):
         self.serve()

@@ -4,7 +4,7 @@ use super::cluster::{Backups, Frontend};
 use super::format::info::{Product, printable};
 use super::meter::Meter;
 use super::retention::Policy;
-use super::run::{self, Options, Report};
+use super::run::{self, Options, Report, Taken};
 use super::source::{Source, check_outside_repository};
 use super::vault::markers;
 use super::{metrics, open};
@@ -81,6 +81,15 @@ async fn back_up_and_store(args: &NativeBackupArgs) -> Result<Report> {
                  definitions yourself, and name them with --exclude-table",
                 one.database
             )));
+        }
+    }
+    for name in excluded {
+        let names_it = |one: &Taken| {
+            let table = name.strip_prefix(&format!("{}.", one.database));
+            table.is_some_and(|table| one.error.is_some() || one.left_out.iter().any(|left| left == table))
+        };
+        if !options.taken.iter().any(names_it) {
+            report.warn(printable(&format!("--exclude-table {name} has left nothing out; check its spelling")));
         }
     }
     if let Err(error) = forget_settled(&vault, &report).await {

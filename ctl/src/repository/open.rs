@@ -82,6 +82,9 @@ pub(crate) async fn plain_store(args: &LocationArgs, advice: &str) -> Result<Pla
     if let Some(key) =
         given.properties.keys().find(|key| key.starts_with("encryption.") || key.starts_with("object_lock."))
     {
+        // The rest of a mistyped key may be a secret.
+        let key =
+            key.split(|letter: char| !letter.is_ascii_lowercase() && !"._".contains(letter)).next().unwrap_or_default();
         return Err(Error::invalid(format!(
             "property {key} does not apply to a repository of Doris or StarRocks; {advice}"
         )));
@@ -104,10 +107,17 @@ struct Connection {
 impl Connection {
     async fn open(&self, name: &str) -> Result<Repository> {
         let open = |credential| Repository::open_with(Arc::clone(&self.store), name, credential);
-        match (open(&self.credential).await, &self.former_credential) {
-            (Err(error), Some(former)) if error.reason() == Some(Reason::EncryptionKey) => open(former).await,
+        let is_wrong_key = |error: &Error| error.reason() == Some(Reason::EncryptionKey);
+        let opened = match (open(&self.credential).await, &self.former_credential) {
+            (Err(error), Some(former)) if is_wrong_key(&error) => open(former).await,
             (opened, _) => opened,
-        }
+        };
+        opened.map_err(|error| match self.credential.typing_hazard().filter(|_| is_wrong_key(&error)) {
+            Some(hazard) => {
+                Error::new(error.kind(), format!("{error}. The given one {hazard}")).with_reason(error.reason())
+            }
+            None => error,
+        })
     }
 }
 

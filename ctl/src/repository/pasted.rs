@@ -2,11 +2,13 @@
 
 use coffer_mysql::lex::{self, Comments, Kind};
 
+const LINE_ENDS: [char; 2] = ['\n', '\r'];
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Property {
     pub(super) key: String,
     pub(super) value: String,
-    /// What Coffer 0.4.0 read, which took `\_` for `_`. It may have created a repository with that passphrase.
+    /// What Coffer 0.4.0 read, which took `\_` for `_` and a carriage return for a line feed. It may have created a repository with that passphrase.
     pub(super) former_value: Option<String>,
     pub(super) line: usize,
 }
@@ -42,6 +44,7 @@ impl Token<'_> {
             plain.push(letter);
             is_escaped = !is_escaped && letter == '\\';
         }
+        let plain = plain.replace("\r\n", "\n").replace('\r', "\n");
         (plain != text).then(|| lex::unquoted(&plain))
     }
 }
@@ -54,11 +57,10 @@ pub(super) fn pair(text: &str) -> Option<(String, String)> {
 
 /// The KEY=VALUE lines come last, so that they win. The error is the number of a line that is not understood.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, usize> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
-    let (mut rest, mut line, mut open) = (text.as_str(), 1, 0_usize);
+    let (mut rest, mut line, mut open) = (text.trim_start_matches('\u{feff}'), 1, 0_usize);
     let (mut plain, mut tokens, mut starts_line) = (Vec::new(), Vec::new(), true);
     while !rest.is_empty() {
-        let whole_line = rest.split('\n').next().filter(|_| starts_line).unwrap_or_default();
+        let whole_line = rest.split(LINE_ENDS).next().filter(|_| starts_line).unwrap_or_default();
         // Within parentheses, `use_path_style = true` is SQL.
         let is_plain = |key: &str| {
             !key.starts_with(['#', '-', '/'])
@@ -75,8 +77,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, usize> {
             tokens.extend(token.map(|token| (line, token)));
             length
         };
-        line += rest[..length].matches('\n').count();
-        (starts_line, rest) = (rest[..length].ends_with('\n'), &rest[length..]);
+        line += rest[..length].match_indices(LINE_ENDS).filter(|(at, _)| !rest[*at..].starts_with("\r\n")).count();
+        (starts_line, rest) = (rest[..length].ends_with(LINE_ENDS), &rest[length..]);
     }
     Ok(pairs(&tokens)?.into_iter().chain(plain).collect())
 }
@@ -84,8 +86,18 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, usize> {
 /// The token that `sql` starts with, unless that is white space or a comment, and its length. `None` for an unclosed quote.
 fn next_token(sql: &str) -> Option<(Option<Token<'_>>, usize)> {
     // Unlike in SQL, `--` needs no space after it, and a space outside ASCII, as from a web page, ends a word.
-    if sql.starts_with("--") {
-        return Some((None, sql.find('\n').unwrap_or(sql.len())));
+    if sql.starts_with("--") || sql.starts_with('#') {
+        return Some((None, sql.find(LINE_ENDS).unwrap_or(sql.len())));
+    }
+    // The server reads what is between `/*!50000` and `*/`.
+    if let Some(inside) = sql.strip_prefix("/*!") {
+        return Some((None, sql.len() - inside.trim_start_matches(|c: char| c.is_ascii_digit()).len()));
+    }
+    if sql.starts_with("*/") {
+        return Some((None, "*/".len()));
+    }
+    if let Some(number) = leading_number(sql) {
+        return Some((Some(Token::Word(number.trim_start_matches('+'))), number.len()));
     }
     if let Some(space) = sql.chars().next().filter(|first| first.is_whitespace()) {
         return Some((None, space.len_utf8()));
@@ -99,6 +111,15 @@ fn next_token(sql: &str) -> Option<(Option<Token<'_>>, usize)> {
         (Kind::Symbol(byte), length) => (Some(Token::Symbol(byte)), length),
         _ => return None,
     })
+}
+
+/// A number such as `-5` or `1.50`, which the lexer would split.
+fn leading_number(sql: &str) -> Option<&str> {
+    let digits = sql.strip_prefix(['+', '-']).unwrap_or(sql);
+    let rest = digits.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '.');
+    Some(&sql[..sql.len() - rest.len()])
+        .filter(|number| number.contains(|c: char| c.is_ascii_digit()) && number.parse::<f64>().is_ok())
+        .filter(|_| !rest.starts_with(['_', '$']))
 }
 
 fn pairs(tokens: &[(usize, Token<'_>)]) -> Result<Vec<Property>, usize> {
@@ -159,6 +180,9 @@ mod tests {
         assert_eq!(read(&text).unwrap(), ["use_path_style:true", "n:5", "text:one\nk=two", "p:k7\\_Q\\_", "later:a b"]);
         let former = Vec::from_iter(parse(&text).unwrap().into_iter().filter_map(|one| one.former_value));
         assert_eq!(former, ["k7_Q\\_"]);
+        let text = format!("{create} /*!50000 PROPERTIES ('a' = 1.50, 'b' = -5, 'c' = +2, 'd' = 'x\r\ny') */;");
+        assert_eq!(read(&text).unwrap(), ["a:1.50", "b:-5", "c:2", "d:x\r\ny"]);
+        assert_eq!(read("a=1\r\nb=2\r# c\rsecret"), Err(4));
     }
 
     #[test]

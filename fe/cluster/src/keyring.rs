@@ -261,7 +261,7 @@ fn read(path: &Path) -> Result<Vec<Key>> {
 }
 
 fn parse(text: &str) -> Option<Vec<Key>> {
-    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
+    let lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}').trim());
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let keys: Option<Vec<Key>> =
         lines.take(MAX_KEYS).map(|line| Some(Key::new(*blake3::Hash::from_hex(line).ok()?.as_bytes()))).collect();

@@ -86,7 +86,7 @@ pub fn to_number(values: &ArrayRef, fraction: u8) -> Result<ArrayRef> {
 }
 
 /// Converts 128-bit decimals with a fraction to the nearest DOUBLE.
-pub(super) fn to_nearest_double(values: &ArrayRef) -> Float64Array {
+pub fn to_nearest_double(values: &ArrayRef) -> Float64Array {
     /// A DOUBLE holds the powers of ten up to this one exactly.
     const MAX_EXACT_POWER: i32 = 22;
     let values = values.as_primitive::<Decimal128Type>();

@@ -111,12 +111,16 @@ impl Credential {
     /// Why retyping the text shown by an editor would not reproduce this passphrase; `None` if retyping works or the
     /// passphrase is binary.
     pub fn typing_hazard(&self) -> Option<&'static str> {
+        const QUOTES: [char; 13] = ['"', '\'', '`', '“', '”', '„', '‘', '’', '‚', '«', '»', '‹', '›'];
         let Credential::Passphrase(Passphrase { bytes, .. }) = self else { return None };
         let is_invisible = |c: char| c.is_control() || matches!(c, '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{feff}');
         match std::str::from_utf8(bytes) {
             Ok(text) if text.trim() != text => Some("begins or ends with white space or an empty line"),
-            Ok(text) if ['"', '\''].iter().any(|quote| text.starts_with(*quote) && text.ends_with(*quote)) => {
+            Ok(text) if text.starts_with(QUOTES) && text.trim_end_matches([',', ';', ')']).ends_with(QUOTES) => {
                 Some("is enclosed in quotes")
+            }
+            Ok(text) if text.contains(|c| matches!(c, '\u{300}'..='\u{36f}')) => {
+                Some("has accents that are stored apart from their letters")
             }
             Ok(text) if text.contains(is_invisible) => Some("contains line breaks or invisible characters"),
             Err(_) if !bytes.trim_ascii().iter().any(u8::is_ascii_control) => Some("is not UTF-8 text"),
@@ -176,6 +180,9 @@ mod tests {
         let hazard = |content: &[u8]| Credential::Passphrase(Passphrase::of_file(content)).typing_hazard();
         for content in [&b"key \n"[..], b"key\n\n", b" key", b"key\r", b"k\0e\0y\0", b"gr\xfcn\n"] {
             assert!(hazard(content).is_some(), "{content:?}");
+        }
+        for content in ["'key'", "“key”", "`key`", "\"key\",", "„key“;", "ho\u{308}rse"] {
+            assert!(hazard(content.as_bytes()).is_some(), "{content}");
         }
         for content in [&b"two words\r\n"[..], b"\x01\xfc\x80"] {
             assert_eq!(hazard(content), None, "{content:?}");

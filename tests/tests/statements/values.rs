@@ -185,5 +185,8 @@ async fn a_decimal_becomes_the_nearest_double() -> coffer_tests::Outcome {
     sql.run(&format!("INSERT INTO t VALUES {}", Vec::from_iter((0..200).map(row)).join(", "))).await?;
     let equal = "SELECT count(*) FROM t WHERE CAST(wide AS DOUBLE) = f AND wide = f AND narrow = f";
     assert_eq!(sql.scalar(equal).await?, "200");
+    sql.run("CREATE TABLE stored (k INT, f DOUBLE)").await?;
+    sql.run("INSERT INTO stored SELECT k, wide FROM t").await?;
+    assert_eq!(sql.scalar("SELECT count(*) FROM stored JOIN t ON stored.k = t.k AND stored.f = t.f").await?, "200");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Submits one BACKUP and waits for it, across lost connections and changes of the cluster's leader.
 
 use super::frontend::{Frontend, State};
-use super::refusal::Refusal;
+use super::refusal::{Refusal, with_advice};
 use crate::native::format::info::printable;
 use crate::native::source::Source;
 use coffer_stdx::retry::Policy;
@@ -114,7 +114,7 @@ impl<'a> Job<'a> {
                 Refusal::NoAnswer | Refusal::NotForwarded if !is_late => self.say(&format!("trying again: {error}")),
                 _ => {
                     self.refusal = Some(refusal);
-                    return Err(error);
+                    return Err(with_advice(error));
                 }
             }
             self.pause().await;

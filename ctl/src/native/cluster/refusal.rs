@@ -41,3 +41,11 @@ impl Refusal {
         }
     }
 }
+
+/// Adds the remedy to the refusal of a table that the product cannot back up, such as an external one.
+pub(super) fn with_advice(error: Error) -> Error {
+    match error.message().contains("OLAP table") {
+        true => Error::new(error.kind(), format!("{error}; leave the table out with --exclude-table DATABASE.TABLE")),
+        false => error,
+    }
+}

@@ -14,7 +14,7 @@ use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, TimeUnit, TimestampMicrosecondType,
 };
 use coffer_fe_meta::error::{Error, Result};
-use coffer_fe_query::convert::{MAX_FRACTION, has_date, to_number, to_text};
+use coffer_fe_query::convert::{MAX_FRACTION, has_date, to_nearest_double, to_number, to_text};
 use coffer_fe_query::encode;
 use coffer_mysql::Value;
 use coffer_stdx::time::now_ms;
@@ -165,6 +165,9 @@ fn numbers(array: &ArrayRef, kind: ColumnType) -> Result<ArrayRef> {
         (DataType::Decimal256(_, _), kind) if is_integer(kind) => {
             cast(&cast(array, &DataType::Decimal128(38, 0))?, &target)
         }
+        // Arrow's cast rounds twice if the digits do not fit a DOUBLE.
+        (DataType::Decimal128(_, 1..), ColumnType::Double) => Ok(std::sync::Arc::new(to_nearest_double(array))),
+        (DataType::Decimal256(_, 1..), ColumnType::Double) => cast(&cast(array, &DataType::Utf8)?, &target),
         (DataType::Decimal128(_, _), ColumnType::Boolean) => {
             let zero = array.as_primitive::<Decimal128Type>();
             let truths = zero.iter().map(|value| value.map(|value| value != 0));
