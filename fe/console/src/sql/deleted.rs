@@ -10,8 +10,8 @@ use coffer_mysql::{quote, quote_identifier as name};
 /// Types that cannot be compared as they are.
 const COMPOUND_TYPES: [&str; 5] = ["array", "map", "struct", "json", "variant"];
 
-/// Longer chains of conditions are put in parentheses, so that a wide table stays within the limit of an expression's depth.
-const MAX_CHAIN: usize = 64;
+/// The most conditions in a row, without parentheses.
+const MAX_CHAIN: usize = 8;
 
 pub(crate) struct Deletion {
     table: String,
@@ -50,16 +50,21 @@ impl Identity {
             true => format!("CAST({alias}.{column} AS STRING) <=> CAST(earlier.{column} AS STRING)"),
             false => format!("{alias}.{column} <=> earlier.{column}"),
         };
-        let all = Vec::from_iter(self.columns.iter().map(same));
-        if all.len() <= MAX_CHAIN {
-            return all.join(" AND ");
-        }
-        Vec::from_iter(all.chunks(MAX_CHAIN).map(|chain| format!("({})", chain.join(" AND ")))).join(" AND ")
+        all_of(&Vec::from_iter(self.columns.iter().map(same)))
     }
 
     fn absent_from(&self, table: &str, alias: &str) -> String {
         format!("NOT EXISTS (SELECT 1 FROM {table} AS {alias}\n  WHERE {})", self.same_as(alias))
     }
+}
+
+/// Joins conditions as a balanced tree, because an expression's depth is limited, and planning time grows with it.
+fn all_of(conditions: &[String]) -> String {
+    if conditions.len() <= MAX_CHAIN {
+        return conditions.join(" AND ");
+    }
+    let (first, second) = conditions.split_at(conditions.len() / 2);
+    format!("({}) AND ({})", all_of(first), all_of(second))
 }
 
 fn merged_value(described: Row<'_>) -> String {
@@ -133,10 +138,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_widest_table_is_compared_in_short_chains() {
-        let columns = Vec::from_iter((0..4_096).map(|at| (format!("c{at}"), false)));
-        let condition = Identity { columns, is_unique: false, merged: None }.same_as("live");
-        let chains = Vec::from_iter(condition.split(") AND (").map(|chain| chain.matches("<=>").count()));
-        assert_eq!(chains, [64; 64]);
+    fn many_conditions_are_joined_as_a_balanced_tree() {
+        let joined = |count| all_of(&Vec::from_iter((1..=count).map(|at: usize| at.to_string())));
+        assert_eq!(joined(3), "1 AND 2 AND 3");
+        assert_eq!(joined(9), "(1 AND 2 AND 3 AND 4) AND (5 AND 6 AND 7 AND 8 AND 9)");
+        assert!(joined(4_096).starts_with("(((((((((1 AND 2"));
     }
 }
