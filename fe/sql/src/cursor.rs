@@ -354,6 +354,12 @@ impl<'a> Cursor<'a> {
         }
         let pairs = self.list(|cursor| {
             let key = cursor.value("a property")?;
+            if let Some(end) = crate::mask::end_of_secret_key(&key) {
+                return Err(Error::invalid(format!(
+                    "the name of property '{0}' goes on after a space, '=' or ':'; write it as \"{0}\" = \"value\"",
+                    &key[..end]
+                )));
+            }
             cursor.need_token(&Token::Eq)?;
             let value = cursor.value("a value")?;
             cursor.eat_trailing_comma();

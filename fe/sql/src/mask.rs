@@ -276,9 +276,17 @@ impl SecretScanner<'_> {
     }
 }
 
+/// Where the name ends in a text such as `s3.secret_key: abc`, in which a misplaced quote has joined a secret to its name.
+pub(crate) fn end_of_secret_key(text: &str) -> Option<usize> {
+    let end = text.find([' ', '=', ':'])?;
+    let has_value = !text[end + 1..].trim().is_empty();
+    (has_value && text[..end].contains(['.', '_']) && is_secret_key(&text[..end])).then_some(end)
+}
+
 /// The part to mask in a string that is not wholly secret: a URL's credentials, or the value in `key=value`.
 fn secret_part(text: &str, names_secret: bool) -> Option<Range<usize>> {
-    let (login, value) = (login_of_url(text), text.find('=').filter(|_| names_secret).map(|at| at + 1));
+    let separator = end_of_secret_key(text).or_else(|| text.find('=').filter(|_| names_secret));
+    let (login, value) = (login_of_url(text), separator.map(|at| at + 1));
     match (login, value) {
         (Some(login), Some(value)) => Some(login.start.min(value)..text.len()),
         (login, None) => login,
@@ -290,6 +298,15 @@ fn secret_part(text: &str, names_secret: bool) -> Option<Range<usize>> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_secret_in_the_name_of_a_property_is_neither_logged_nor_quoted() {
+        for name in ["s3.secret_key = zebra", "encryption.passphrase:zebra", "encryption.passphrase zebra"] {
+            let sql = format!("ALTER REPOSITORY r SET PROPERTIES ('{name}' = 'x')");
+            let error = crate::parse(&sql).unwrap_err();
+            assert!(!format!("{} {error}", masked(&sql)).contains("zebra"), "{error}");
+        }
+    }
 
     #[test]
     fn secrets_are_masked_and_nothing_else() {

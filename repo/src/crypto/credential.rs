@@ -116,7 +116,7 @@ impl Credential {
         let is_invisible = |c: char| c.is_control() || matches!(c, '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{feff}');
         match std::str::from_utf8(bytes) {
             Ok(text) if text.trim() != text => Some("begins or ends with white space or an empty line"),
-            Ok(text) if text.starts_with(QUOTES) && text.trim_end_matches([',', ';', ')']).ends_with(QUOTES) => {
+            Ok(text) if text.starts_with(QUOTES) && text.trim_end_matches([',', ';', ')', ' ']).ends_with(QUOTES) => {
                 Some("is enclosed in quotes")
             }
             Ok(text) if text.contains(|c| matches!(c, '\u{300}'..='\u{36f}')) => {

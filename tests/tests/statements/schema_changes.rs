@@ -402,6 +402,7 @@ async fn an_old_partition_gets_the_later_changes_of_its_table_and_another_table_
 
     sql.run(&create("e.t", ", y INT MAX DEFAULT '9'")).await?;
     sql.run("ALTER TABLE e.t DROP PARTITION old FORCE").await?;
+    sql.run("ALTER TABLE e.t RENAME PARTITION new old").await?;
     let shortened = sql.error(&restore("e", "cold", "ON (t PARTITION (old))", &cold, "")).await?.message;
     assert!(shortened.contains("Run SHOW WARNINGS"), "{shortened}");
     let refusal = sql.query("SHOW WARNINGS").await?.remove(0).get("Message").to_owned();

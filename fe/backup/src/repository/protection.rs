@@ -21,8 +21,6 @@ pub(super) fn check_names(state: &State, properties: &Properties) -> Result<()> 
     let is_meant = |name: &&String| is_protection_property(name) || name.to_ascii_lowercase().contains("passphrase");
     for name in properties.keys().filter(is_meant) {
         if !KNOWN.contains(&name.as_str()) {
-            // A misplaced quote can put the passphrase into the name.
-            let name = name.split_inclusive([' ', '=', ':']).next().unwrap_or_default();
             return Err(Error::invalid(format!("property '{name}' is unknown; use one of {}", KNOWN.join(", "))));
         }
         // A leader of an earlier release would accept the property, and still store the key.

@@ -208,7 +208,8 @@ impl Cutover {
             Ok(target) if get(target, MIGRATION) != get(source, MOVED_TO) => {
                 let address = marks::moved_elsewhere(source, target).unwrap_or("an unknown address");
                 unfinished(&format!(
-                    "the source has been cut over to another target, at {address}. To move it on, use --from {address}"
+                    "the source has been cut over to another target, at {address}. To move it on, use --from {address}. \
+                     If the database was dropped there, set the source's property read_only to false, and migrate it again"
                 ))
             }
             Ok(target) if is_on(target, STANDBY) && marks::lacks_last_pass(source, target) => {

@@ -228,10 +228,10 @@ fn refusal(database: &str, existing: &Table, saved: &TableMeta, difference: &str
          ALTER TABLE.",
         existing.name
     );
-    let additions =
-        missing_partitions(existing, saved).map(|part| format!("ALTER TABLE {database}.{table} ADD {part}; "));
+    let (additions, misfit) = missing_partitions(existing, saved);
+    let additions = additions.iter().map(|part| format!("ALTER TABLE {database}.{table} ADD {part}; "));
     let advice = format!(
-        "{}INSERT adds to the rows that are there, so empty their partitions, then run: {restore} {}INSERT INTO \
+        "{}{misfit}INSERT adds to the rows that are there, so empty their partitions, then run: {restore} {}INSERT INTO \
          {database}.{table} ({columns}) SELECT {columns} FROM {database}.{other};",
         gaps_of_insert(existing, saved),
         String::from_iter(additions)
@@ -242,19 +242,32 @@ fn refusal(database: &str, existing: &Table, saved: &TableMeta, difference: &str
     Error::conflict(advice).with_lead(format!("{refused} Run SHOW WARNINGS to see the following statements in full"))
 }
 
-/// The definitions of the saved partitions for whose rows `existing` has no place.
-fn missing_partitions<'a>(existing: &'a Table, saved: &'a TableMeta) -> impl Iterator<Item = String> + 'a {
+/// The definitions of the saved partitions that can be added to `existing`, and a sentence if rows may still have no place.
+fn missing_partitions(existing: &Table, saved: &TableMeta) -> (Vec<String>, &'static str) {
     let kinds = existing.partition_kinds();
     let column = |name: &String| Some(saved.schema.columns[saved.schema.index_of(name)?].kind);
     let is_alike = saved.partition_columns.iter().map(column).eq(kinds.iter().copied().map(Some));
-    saved.partitions.iter().filter(move |_| is_alike).filter_map(move |partition| {
-        let range = partition.range.as_ref()?;
-        let is_taken = existing.partitions.values().any(|one| {
-            one.name.eq_ignore_ascii_case(&partition.name)
-                || one.range.as_ref().is_some_and(|here| here.overlaps(range))
-        });
-        (!is_taken).then(|| format!("PARTITION {} VALUES {}", name(&partition.name), partition_values(range, &kinds)))
-    })
+    let here = || existing.partitions.values().filter_map(|one| one.range.as_ref());
+    let is_free = |name: &String| !existing.partitions.values().any(|one| one.name.eq_ignore_ascii_case(name));
+    let (mut added, mut all_fit) = (Vec::new(), is_alike || kinds.is_empty());
+    for partition in saved.partitions.iter().filter(|_| is_alike) {
+        let Some(range) = partition.range.as_ref().filter(|range| !here().any(|one| one.has_keys_of(range))) else {
+            continue;
+        };
+        let free_name = [partition.name.clone(), format!("{}_restored", partition.name)].into_iter().find(is_free);
+        match free_name.filter(|_| !here().any(|one| one.overlaps(range))) {
+            Some(free) => added.push(format!("PARTITION {} VALUES {}", name(&free), partition_values(range, &kinds))),
+            None => all_fit = false,
+        }
+    }
+    (
+        added,
+        if all_fit {
+            ""
+        } else {
+            "The table is partitioned differently, so first add a partition for any row without one. "
+        },
+    )
 }
 
 /// Sentences on the columns that only one of the tables has, where the user must decide what the INSERT does.
@@ -268,7 +281,7 @@ fn gaps_of_insert(existing: &Table, saved: &TableMeta) -> String {
         format!("The INSERT leaves out {names}, which the table lacks: add what belongs into another column. ")
     });
     let required = only_in(&existing.schema, &saved.schema, |column| !column.nullable && column.default.is_none())
-        .map(|names| format!("Add a value to the INSERT for {names}, which is NOT NULL without a default. "));
+        .map(|names| format!("Add a value to the INSERT for each NOT NULL column without a default: {names}. "));
     left_out.into_iter().chain(required).collect()
 }
 
