@@ -104,7 +104,8 @@ def parse(output: str, only_tables: bool) -> list[Table]:
     """Empty if the output has no figures."""
     lines = [line.rstrip() for line in output.splitlines() if not DETAIL.match(line)]
     tables = []
-    for paragraph in "\n".join(lines).split("\n\n"):
+    # A heading starts a paragraph, so that its figures do not appear under the previous one.
+    for paragraph in re.split(r"\n\n|\n(?=== )", "\n".join(lines)):
         block = paragraph.strip("\n").splitlines()
         if only_tables:
             at = next((at for at, line in enumerate(block[:-1]) if HEADER.fullmatch(line)), None)
