@@ -1,6 +1,6 @@
 //! Compiles the .proto files in pure Rust; `bytes` fields become `bytes::Bytes`, so that payloads are not copied.
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "types",
     "agent",
     "frontend",
@@ -16,9 +16,10 @@ const FILES: [&str; 15] = [
     "links",
     "resume",
     "checksums",
+    "pace",
 ];
 /// The messages that may gain fields. List every new one; those of Coffer 0.2.0 are closed.
-const OPEN: [&str; 44] = [
+const OPEN: [&str; 46] = [
     "AllowDownloads",
     "ArchiveContinued",
     "BadLink",
@@ -29,10 +30,12 @@ const OPEN: [&str; 44] = [
     "ContinuedArchived",
     "CountRows",
     "CurrentFiles",
+    "CurrentPace",
     "DeletedRows",
     "DeletedRowsFound",
     "FetchRaftMessage",
     "FindReaders",
+    "GetPace",
     "HandoverReply",
     "HandoverRequest",
     "LinkEcho",

@@ -18,6 +18,7 @@ use crate::scan::ScanService;
 use crate::scan::set_aside::SetAsideService;
 use crate::tablet::TabletStore;
 use crate::task::blocking;
+use crate::throttle::PaceService;
 use crate::transfer::archive::VersionsService;
 use crate::transfer::attached::Attached;
 use crate::transfer::cache::Cache;
@@ -33,6 +34,7 @@ use coffer_proto::v1::continuations_server::ContinuationsServer;
 use coffer_proto::v1::copies_server::CopiesServer;
 use coffer_proto::v1::options_server::OptionsServer;
 use coffer_proto::v1::origins_server::OriginsServer;
+use coffer_proto::v1::pace_server::PaceServer;
 use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
 use coffer_proto::v1::resume_server::ResumeServer;
@@ -219,6 +221,7 @@ async fn serve_grpc(listener: Listener, services: GrpcServices, shutdown: Shutdo
         .add_service(OriginsServer::new(origins).max_decoding_message_size(limit))
         .add_service(SetAsideRowsServer::new(SetAsideService(upkeep.store())).max_decoding_message_size(limit))
         .add_service(UpkeepServer::new(upkeep).max_decoding_message_size(limit))
+        .add_service(PaceServer::new(PaceService))
         .add_service(options)
         .add_service(coffer_proto::links::service(&shutdown, Vec::new))
         .add_service(broker::service(streams))

@@ -17,6 +17,21 @@ pub struct Admission {
     waiting: Arc<AtomicU32>,
 }
 
+/// Lends up to half of the memory for upload parts to writes that need no parts.
+#[derive(Debug, Clone)]
+pub(crate) struct Loans {
+    limit: Budget,
+    parts: Budget,
+}
+
+impl Loans {
+    /// `None` if the rest would be too small for a part.
+    pub(crate) fn of(parts: &Budget) -> Option<Loans> {
+        let half = parts.total() / 2;
+        (half >= MIN_FREE_PART_BYTES).then(|| Loans { limit: Budget::new(half), parts: parts.clone() })
+    }
+}
+
 /// Counts a request as waiting until dropped.
 struct Waiting(Arc<AtomicU32>);
 
@@ -63,6 +78,21 @@ impl Admission {
         self.budget.try_take(bytes).or_else(|| parts.try_take(bytes).filter(leaves_room))
     }
 
+    /// Like [`Admission::enter`], but also takes its turn at `loans`.
+    pub(crate) async fn enter_or_borrow(
+        &self,
+        bytes: u64,
+        wait_ms: u32,
+        is_awaited: bool,
+        loans: &Loans,
+    ) -> Result<Vec<Permit>, String> {
+        tokio::select! {
+            biased;
+            permit = self.enter(bytes, wait_ms, is_awaited) => Ok(vec![permit?]),
+            permits = async { vec![loans.limit.take(bytes).await, loans.parts.take(bytes).await] } => Ok(permits),
+        }
+    }
+
     pub fn waiting(&self) -> u32 {
         self.waiting.load(Ordering::Relaxed)
     }
@@ -91,6 +121,22 @@ mod tests {
         assert!(waits.as_mut().now_or_never().is_some_and(|entered| entered.is_ok()));
         drop(waits);
         assert_eq!(admission.waiting(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_queued_write_borrows_part_memory_when_that_becomes_free() {
+        let (admission, parts) = (Admission::new(Budget::new(32 << 20)), Budget::new(64 << 20));
+        let loans = Loans::of(&parts).unwrap();
+        let enter = || Box::pin(admission.enter_or_borrow(4 << 20, 0, false, &loans));
+        let busy = parts.take(64 << 20).await;
+        let mut held = Vec::from_iter(std::iter::from_fn(|| enter().now_or_never()));
+        let mut queued = enter();
+        assert!(held.len() == 8 && queued.as_mut().now_or_never().is_none());
+        drop(busy);
+        held.push(queued.await);
+        held.extend(std::iter::from_fn(|| enter().now_or_never()));
+        assert_eq!((held.len(), parts.used(), admission.waiting()), (16, 32 << 20, 0));
+        assert!(Loans::of(&Budget::new(8 << 20)).is_none());
     }
 
     #[test]

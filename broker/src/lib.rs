@@ -40,7 +40,7 @@ use coffer_stdx::{Error, Result, fsx, notify};
 use coffer_store::{Budget, LocalAccess};
 use config::Config;
 use futures::{Stream, StreamExt, stream};
-use limits::{Shares, WRITE_WINDOW_BYTES};
+use limits::{CONNECTION_WINDOW_BYTES, Shares, WRITE_WINDOW_BYTES};
 use metrics::Metrics;
 use rate_limits::BrokerLimits;
 use service::{Memory, Objects, Service};
@@ -131,6 +131,7 @@ impl Bound {
         let token = shutdown.token();
         let grpc = server()
             .initial_stream_window_size(WRITE_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .layer(secret::guard())
             .add_service(service)
             .add_service(objects)

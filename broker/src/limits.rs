@@ -12,6 +12,8 @@ pub(crate) const READ_MESSAGE_BYTES: usize = 448 << 10;
 pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
 /// The HTTP/2 window of a write stream. An unbuffered upload reserves only this much, because its store reserves the rest.
 pub(crate) const WRITE_WINDOW_BYTES: u32 = 1 << 20;
+/// The HTTP/2 window of a connection. It has room for all uploads of a backend, so that slow ones do not hold up the others.
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 48 * WRITE_WINDOW_BYTES;
 /// Reads borrow from the share for upload parts only while half of it, and at least this much, stays free.
 pub(crate) const MIN_FREE_PART_BYTES: u64 = 8 << 20;
 /// Minimum memory reserved by a write stream, however small its length hint.

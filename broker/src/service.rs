@@ -12,7 +12,7 @@
 
 mod objects;
 
-use crate::admission::Admission;
+use crate::admission::{Admission, Loans};
 use crate::callers::Callers;
 use crate::fence::Fences;
 use crate::limits::SMALLEST_WRITE_BYTES;
@@ -48,6 +48,7 @@ pub struct Service {
     reads: Admission,
     writes: Admission,
     parts: Budget,
+    loans: Option<Loans>,
     fences: Fences,
     callers: Callers,
     started_ms: u64,
@@ -65,7 +66,19 @@ impl Service {
     pub fn new(stores: Arc<Stores>, metrics: Metrics, pace: Arc<BrokerLimits>, memory: Memory) -> Service {
         let Memory { reads, writes, parts } = memory;
         let (fences, callers) = (Fences::default(), Callers::default());
-        Service { stores, metrics, rate_limits: pace, reads, writes, parts, fences, callers, started_ms: now_ms() }
+        let loans = Loans::of(&parts);
+        Service {
+            stores,
+            metrics,
+            rate_limits: pace,
+            reads,
+            writes,
+            parts,
+            loans,
+            fences,
+            callers,
+            started_ms: now_ms(),
+        }
     }
 
     async fn store(&self, spec: Option<v1::StorageSpec>) -> Result<Arc<dyn Store>> {

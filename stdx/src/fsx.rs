@@ -5,20 +5,26 @@
 //!
 //! One fsync costs about as much as thousands of hard links, so small files are synced in groups: [`Batch`] writes them
 //! under temporary names, syncs the file system, renames them, and syncs again. A crash at any point leaves the old or
-//! the new content under each name, and possibly some `*.tmp` files.
+//! the new content under each name, and possibly some `*.tmp` files. A sync of the file system also waits for all that other
+//! programs have written, so a small batch can sync its own files instead.
 
 use crate::error::{Context, Error, ErrorKind, Result};
 use crate::shared_sync::SharedSync;
 use rustix::buffer::spare_capacity;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The suffix of uncommitted temporary files. Such files may be removed when their directory is next opened.
 pub const TMP_SUFFIX: &str = "tmp";
+
+/// The most files and directories that [`Batch::commit_with`] syncs one by one.
+const MAX_SINGLE_SYNCS: usize = 128;
+/// Larger files are not written back ahead of their sync, because that could evict them from the page cache.
+const MAX_EARLY_WRITE_BYTES: u64 = 1 << 20;
 
 /// Sync a directory, so that the names in it are durable.
 pub fn sync_dir(dir: &Path) -> Result<()> {
@@ -34,6 +40,14 @@ pub fn sync_filesystem(path: &Path) -> Result<()> {
             .map_err(std::io::Error::from)
             .context(|| format!("sync file system of {}", path.display()))
     })
+}
+
+/// Opens a file for reading and, if this process owns it, leaves its access time alone, so that its inode is not written.
+pub fn open_untouched(path: &Path) -> std::io::Result<File> {
+    match File::options().read(true).custom_flags(rustix::fs::OFlags::NOATIME.bits() as i32).open(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => File::open(path),
+        opened => opened,
+    }
 }
 
 /// Reads exactly `length` bytes at `offset`, without zeroing the buffer first.
@@ -221,12 +235,45 @@ impl Batch {
             return Ok(());
         }
         sync_filesystem(anchor)?;
+        self.rename_all()?;
+        sync_filesystem(anchor)
+    }
+
+    /// Like [`Batch::commit`], but a small batch does not sync the whole file system. `others` must therefore list all else
+    /// that has to be durable before the renames: new files, and directories with new entries.
+    pub fn commit_with(mut self, anchor: &Path, others: &[PathBuf]) -> Result<()> {
+        if self.pending.is_empty() || self.pending.len() + others.len() > MAX_SINGLE_SYNCS {
+            return self.commit(anchor);
+        }
+        sync_each(self.written.iter().chain(others).map(PathBuf::as_path))?;
+        self.rename_all()?;
+        let parents = self.pending.iter().flat_map(|(from, to)| [parent_of(from), parent_of(to)]);
+        sync_each(parents.collect::<Result<BTreeSet<_>>>()?)
+    }
+
+    fn rename_all(&mut self) -> Result<()> {
         for (tmp, path) in &self.pending {
             rename(tmp, path)?;
         }
         self.written.clear();
-        sync_filesystem(anchor)
+        Ok(())
     }
+}
+
+/// Starts writing all files before it waits for the first, so that they can share one commit of the journal.
+fn sync_each<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Result<()> {
+    let begin = |path| {
+        let file = File::open(path)?;
+        let stat = file.metadata()?;
+        if stat.is_file() && stat.len() <= MAX_EARLY_WRITE_BYTES {
+            begin_write_back(&file, 0, stat.len());
+        }
+        Ok::<_, std::io::Error>(file)
+    };
+    let begun = Vec::from_iter(paths.into_iter().map(|path| (path, begin(path))));
+    begun.into_iter().try_for_each(|(path, file)| {
+        file.and_then(|file| file.sync_all()).context(|| format!("sync {}", path.display()))
+    })
 }
 
 fn tmp_path(path: &Path) -> PathBuf {

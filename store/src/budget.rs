@@ -19,7 +19,14 @@ pub struct Budget {
 /// Bytes reserved from a [`Budget`], released on drop.
 #[derive(Debug)]
 pub struct Permit {
-    _taken: Option<OwnedSemaphorePermit>,
+    taken: Option<OwnedSemaphorePermit>,
+}
+
+impl Permit {
+    /// Moves `bytes` into a permit of their own, which is empty if this one has fewer.
+    pub(crate) fn split(&mut self, bytes: u64) -> Permit {
+        Permit { taken: self.taken.as_mut().and_then(|taken| taken.split(units(bytes) as usize)) }
+    }
 }
 
 impl Budget {
@@ -33,13 +40,13 @@ impl Budget {
     pub async fn take(&self, bytes: u64) -> Permit {
         let wanted = units(bytes).clamp(1, self.total);
         // The semaphore is never closed, so acquiring cannot fail.
-        Permit { _taken: Arc::clone(&self.free).acquire_many_owned(wanted).await.ok() }
+        Permit { taken: Arc::clone(&self.free).acquire_many_owned(wanted).await.ok() }
     }
 
     /// Reserves `bytes` if they are available without waiting.
     pub fn try_take(&self, bytes: u64) -> Option<Permit> {
         let wanted = units(bytes).clamp(1, self.total);
-        Arc::clone(&self.free).try_acquire_many_owned(wanted).ok().map(|taken| Permit { _taken: Some(taken) })
+        Arc::clone(&self.free).try_acquire_many_owned(wanted).ok().map(|taken| Permit { taken: Some(taken) })
     }
 
     /// The size of the budget in bytes.

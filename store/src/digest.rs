@@ -1,4 +1,5 @@
-//! Computes the digests that [`Store::put_unbuffered`](crate::Store::put_unbuffered) needs before a body's first byte.
+//! Computes the digests of a whole body: of an upload part, or of an object for a broker of Coffer 0.4.0 or earlier, which
+//! needs them before [`Store::put_unbuffered`](crate::Store::put_unbuffered).
 
 use crate::ByteStream;
 use bytes::Bytes;
@@ -28,11 +29,6 @@ pub async fn compute(kinds: DigestKinds, length: u64, mut body: ByteStream) -> R
         md5: md5.map(|hasher| Bytes::copy_from_slice(&hasher.finalize())).unwrap_or_default(),
         crc32: crc32.map(|hasher| Bytes::copy_from_slice(&hasher.finalize().to_be_bytes())).unwrap_or_default(),
     })
-}
-
-/// The kinds that `digests` contains.
-pub(crate) fn kinds_of(digests: &BodyDigests) -> DigestKinds {
-    DigestKinds { sha256: !digests.sha256.is_empty(), md5: !digests.md5.is_empty(), crc32: !digests.crc32.is_empty() }
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ pub trait Store: Send + Sync + Debug {
     }
 
     /// [`Store::put`] for a body that the caller can read again. The store keeps no copy, so it needs little memory, but
-    /// uses one connection and cannot retry. After a transient error, retry with [`Store::put`].
+    /// cannot retry. After a transient error, retry with [`Store::put`].
     async fn put_unbuffered(
         &self,
         path: &str,

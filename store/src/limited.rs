@@ -9,18 +9,25 @@ use coffer_stdx::Result;
 use futures::{StreamExt, TryStreamExt};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A rate-limited store.
 #[derive(Debug)]
 pub struct Limited {
     inner: Arc<dyn Store>,
     limits: Arc<[Arc<Pair>]>,
+    download_delay: fn(u64) -> Duration,
 }
 
 impl Limited {
     /// Wraps `inner` so that every body is subject to all of `limits`.
     pub fn new(inner: Arc<dyn Store>, limits: impl IntoIterator<Item = Arc<Pair>>) -> Limited {
-        Limited { inner, limits: limits.into_iter().collect() }
+        Limited { inner, limits: limits.into_iter().collect(), download_delay: |_| Duration::ZERO }
+    }
+
+    /// Also holds each downloaded chunk back for as long as `download_delay` says, given its size.
+    pub fn with_download_delay(self, download_delay: fn(u64) -> Duration) -> Limited {
+        Limited { download_delay, ..self }
     }
 
     fn paced_upload(&self, body: ByteStream) -> ByteStream {
@@ -39,7 +46,12 @@ impl Limited {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods)]
 impl Store for Limited {
+    fn take_other_way(&self, tried: usize) -> bool {
+        self.inner.take_other_way(tried)
+    }
+
     fn may_be_mount_point(&self) -> bool {
         self.inner.may_be_mount_point()
     }
@@ -71,12 +83,15 @@ impl Store for Limited {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
-        let limits = Arc::clone(&self.limits);
+        let (limits, download_delay) = (Arc::clone(&self.limits), self.download_delay);
         let paced = self.inner.get(path, range).await?.and_then(move |chunk| {
             let limits = Arc::clone(&limits);
             async move {
                 for limit in limits.iter() {
                     limit.download.take(chunk.len() as u64).await;
+                }
+                if let Some(delay) = Some(download_delay(chunk.len() as u64)).filter(|delay| !delay.is_zero()) {
+                    tokio::time::sleep(delay).await;
                 }
                 Ok(chunk)
             }

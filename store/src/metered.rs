@@ -6,6 +6,7 @@
 use crate::digest::{BodyDigests, DigestKinds};
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::requests::{Activity, Counters, Kind};
+use crate::s3::MAX_SINGLE_REQUEST_BYTES;
 use crate::s3::parts::MIN_PART_BYTES;
 use crate::{ByteStream, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
@@ -124,7 +125,11 @@ impl Store for Metered {
         options: PutOptions,
     ) -> Result<ObjectInfo> {
         self.count_put(options);
-        answered(self.inner.put_unbuffered(path, body, digests, options).await)
+        let stored = answered(self.inner.put_unbuffered(path, body, digests, options).await)?;
+        if stored.bytes > MAX_SINGLE_REQUEST_BYTES {
+            self.count_parts(&stored);
+        }
+        Ok(stored)
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {

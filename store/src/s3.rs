@@ -11,11 +11,13 @@
 //! (`progress`).
 //!
 //! Modules, bottom to top: `names`, `schemes`, `pools` | `transport` | `settings`, `failure`, `parts` | `splitter`,
-//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `read`, `sweep`, `unbuffered`, `upload`.
+//! `client`, `dialect`, `progress`, `renewal` | `copy`, `listing`, `locks`, `read`, `sweep`, `unbuffered`, `upload`
+//! with `draining`.
 
 mod client;
 mod copy;
 mod dialect;
+mod draining;
 mod failure;
 mod listing;
 mod locks;
@@ -47,6 +49,7 @@ use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::{Delete, ObjectIdentifier, StorageClass};
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::retry::Policy;
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use dialect::Dialect;
 use failure::{Failure, Request};
@@ -60,6 +63,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+pub use unbuffered::MAX_SINGLE_REQUEST_BYTES;
 use upload::Upload;
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -145,20 +149,8 @@ impl S3Store {
         class: Option<StorageClass>,
     ) -> Result<ObjectInfo> {
         let key = self.inner.key(path)?;
-        self.check_may_write(path, options).await?;
+        self.inner.check_may_write(path, options).await?;
         Upload::new(Arc::clone(&self.inner), path, key, options, class).run(body).await
-    }
-
-    async fn check_may_write(&self, path: &str, options: PutOptions) -> Result<()> {
-        if !options.create_new {
-            return Ok(());
-        }
-        // The put's condition covers a wrong 404.
-        let key = self.inner.key(path)?;
-        match S3Store::RETRY.run_within(RETRY_DEADLINE, || self.inner.head_if_seen(&key)).await? {
-            Some(_) => Err(Error::already_exists(format!("object '{path}' exists already"))),
-            None => Ok(()),
-        }
     }
 }
 
@@ -192,6 +184,18 @@ impl Inner {
         let put = self.client().await.put_object().bucket(&self.settings.bucket).key(key);
         let put = put.set_server_side_encryption(self.settings.encryption.clone());
         put.set_ssekms_key_id(self.settings.kms_key.clone()).set_storage_class(class)
+    }
+
+    async fn check_may_write(&self, path: &str, options: PutOptions) -> Result<()> {
+        if !options.create_new {
+            return Ok(());
+        }
+        // The put's condition covers a wrong 404.
+        let key = self.key(path)?;
+        match S3Store::RETRY.run_within(RETRY_DEADLINE, || self.head_if_seen(&key)).await? {
+            Some(_) => Err(Error::already_exists(format!("object '{path}' exists already"))),
+            None => Ok(()),
+        }
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
@@ -294,7 +298,8 @@ impl Store for S3Store {
     }
 
     async fn required_digests(&self) -> Result<Option<DigestKinds>> {
-        Ok(self.inner.dialect.unbuffered().map(|headers| headers.digests(&self.inner.settings)))
+        // This store computes its digests while the body passes.
+        Ok(Some(DigestKinds::default()))
     }
 
     async fn put_unbuffered(
@@ -304,9 +309,18 @@ impl Store for S3Store {
         digests: BodyDigests,
         options: PutOptions,
     ) -> Result<ObjectInfo> {
-        let Some(headers) = self.inner.unbuffered_headers(&digests) else { return self.put(path, body, options).await };
-        self.check_may_write(path, options).await?;
-        self.inner.put_unbuffered(path, body, &digests, headers, options.create_new).await
+        let (inner, length) = (&self.inner, digests.length);
+        let options = PutOptions { length_hint: Some(length), ..options };
+        match inner.dialect.chunked().filter(|_| (1..=MAX_SINGLE_REQUEST_BYTES).contains(&length)) {
+            Some(headers) => inner.put_chunked(path, body, length, headers, options).await?,
+            None if length <= inner.scale.smallest_part as u64 => return self.put(path, body, options).await,
+            None => {
+                let (key, class) = (inner.key(path)?, inner.settings.storage_class.clone());
+                inner.check_may_write(path, options).await?;
+                Upload::new(Arc::clone(inner), path, key, options, class).run_draining(body, length).await?;
+            }
+        }
+        Ok(ObjectInfo { path: path.to_owned(), bytes: length, modified_ms: now_ms() })
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {

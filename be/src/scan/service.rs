@@ -8,6 +8,7 @@ use crate::scan::facts::facts;
 use crate::scan::read::{Readable, Scan};
 use crate::tablet::TabletStore;
 use crate::task::blocking;
+use crate::throttle::UserWork;
 use arrow::array::RecordBatch;
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use arrow_flight::error::FlightError;
@@ -116,6 +117,7 @@ impl ScanService {
             // `acquire_owned` fails only on a closed semaphore, and this one is never closed.
             let Ok(place) = permits.clone().acquire_owned().await else { return };
             let read = blocking(move || {
+                let _serving = (!is_background).then(UserWork::begin);
                 let some: Vec<_> = std::iter::from_fn(|| scan.next_batch().transpose()).take(READ_AHEAD).collect();
                 Ok((scan, some))
             });

@@ -13,7 +13,7 @@ use crate::tablet::meta::{DataFile, FIRST_VERSION, Rowset, TabletMeta};
 use crate::tablet::staging::StagedTablet;
 use crate::tablet::store::TabletStore;
 use crate::tablet::tablet::Tablet;
-use crate::throttle::LoadSync;
+use crate::throttle::UserWork;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_table::{Predicate, Schema};
@@ -85,7 +85,7 @@ impl TabletStore {
     /// Like [`TabletStore::publish`], but sets the tablets' compaction boundaries and lineages from `histories`.
     pub(crate) fn publish_with(&self, publish: &Publish, histories: &Histories) -> Vec<(u64, Error)> {
         let Histories { boundaries, lineages, recycled } = histories;
-        let _syncing = LoadSync::begin();
+        let _serving = UserWork::begin();
         let _one_at_a_time = sync::lock(self.publishing());
         let mut failures = Vec::new();
         let mut done = Vec::new();
@@ -209,15 +209,17 @@ impl TabletStore {
     }
 
     fn publish_on(&self, disk: &Arc<Disk>, steps: Vec<TabletUpdate>) -> Result<()> {
-        let mut batch = fsx::Batch::new();
+        let (mut batch, mut linked_into) = (fsx::Batch::new(), Vec::new());
         for step in &steps {
             let dir = disk.layout().tablet(step.tablet_id);
             if step.tablet.is_none() {
                 std::fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
             }
             batch.write(&meta_file(&dir), &step.meta.encode()?)?;
+            linked_into.push(dir);
         }
-        batch.commit(disk.root())?;
+        linked_into.extend(steps.iter().any(|step| step.tablet.is_none()).then(|| disk.layout().data()));
+        batch.commit_with(disk.root(), &linked_into)?;
         for step in steps {
             match step.tablet {
                 Some(tablet) => tablet.finish_replacing(step.replaced, step.meta),
@@ -252,8 +254,8 @@ fn restore_boundaries(meta: &TabletMeta) -> Vec<u64> {
     restored.map(|version| vec![version, meta.version, meta.version]).unwrap_or_default()
 }
 
-/// Put the staged files into the tablet's directory: hard links on the same disk, otherwise copies, which the sync
-/// before the meta rename makes durable. Two concurrent first loads may have staged a tablet on different disks.
+/// Put the staged files into the tablet's directory: hard links on the same disk, otherwise synced copies.
+/// Two concurrent first loads may have staged a tablet on different disks.
 fn link_staged_files(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: StagedTablet) -> Result<Vec<DataFile>> {
     let (from, to) = (staged.disk.layout().staged_tablet(transaction, tablet), disk.layout().tablet(tablet));
     std::fs::create_dir_all(&to).context(|| format!("create {}", to.display()))?;
@@ -271,7 +273,8 @@ fn link_staged_files(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: St
 
 /// Copy a file and check that it has `bytes` bytes. Overwriting an earlier attempt's file is safe: no meta lists it.
 fn copy(from: &Path, to: &Path, bytes: u64) -> Result<()> {
-    let copied = std::fs::copy(from, to).context(|| format!("copy {} to {}", from.display(), to.display()))?;
+    let copied = std::fs::copy(from, to).and_then(|copied| std::fs::File::open(to)?.sync_all().map(|()| copied));
+    let copied = copied.context(|| format!("copy {} to {}", from.display(), to.display()))?;
     if copied == bytes {
         return Ok(());
     }

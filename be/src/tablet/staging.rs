@@ -1,7 +1,7 @@
 //! Staged rows: loads that are written but not yet published.
 //!
-//! A load writes files to `staging/<transaction>/<tablet>/`, on the disk where the tablet is or will be. Then each disk
-//! is synced, gets a `manifest`, and is synced again. From then on the rows survive a crash and await a publish or a
+//! A load writes files to `staging/<transaction>/<tablet>/`, on the disk where the tablet is or will be. They are
+//! synced, and then each disk durably gets a `manifest`. From then on the rows survive a crash and await a publish or a
 //! discard.
 //!
 //! A directory without a manifest is left by a crash during a load. Its rows were never acknowledged, so opening the
@@ -187,7 +187,14 @@ pub(super) fn write_manifests(transaction: u64, load: &StagedLoad) -> Result<()>
         let has_tombstones = manifest.tablets.values().flatten().any(coffer_rowset::tombstone::is_in_file);
         let mut batch = fsx::Batch::new();
         batch.write(&disk.layout().staged_manifest(transaction), &meta::encode_listing(manifest, has_tombstones)?)?;
-        batch.commit(disk.root())?;
+        let mut written = Vec::new();
+        for (tablet, files) in &manifest.tablets {
+            let dir = disk.layout().staged_tablet(transaction, *tablet);
+            written.extend(files.iter().map(|file| dir.join(&file.name)));
+            written.push(dir);
+        }
+        written.extend([disk.layout().staged_load(transaction), disk.layout().staging()]);
+        batch.commit_with(disk.root(), &written)?;
     }
     Ok(())
 }

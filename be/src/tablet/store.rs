@@ -109,6 +109,8 @@ impl TabletStore {
 
     fn load_disk(&self, disk: &Arc<Disk>) -> Result<Vec<Copy>> {
         finish_clones(disk)?;
+        // A process that was killed may have left unsynced renames, and a load syncs only what it writes itself.
+        fsx::sync_filesystem(disk.root())?;
         let mut found = Vec::new();
         for id in reported(id_entries(&disk.layout().data())?, "tablets", disk.root()) {
             found.extend(self.load_tablet(disk, id)?);

@@ -4,7 +4,7 @@ use crate::limits::MAX_ROWSETS;
 use crate::tablet::meta::DataFile;
 use crate::tablet::staging::{StagedLoad, StagedTablet, remove_all, write_manifests};
 use crate::tablet::store::TabletStore;
-use crate::throttle::LoadSync;
+use crate::throttle::UserWork;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use std::path::PathBuf;
@@ -74,7 +74,7 @@ impl LoadWriter {
 
     /// Make the load durable. Returns `(tablet id, rows, bytes)` for each tablet.
     pub fn finish(mut self) -> Result<Vec<(u64, u64, u64)>> {
-        let _syncing = LoadSync::begin();
+        let _serving = UserWork::begin();
         write_manifests(self.transaction, &self.load)?;
         let count = |staged: &StagedTablet| {
             staged.files.iter().fold((0, 0), |(rows, bytes), file| (rows + file.rows, bytes + file.bytes))

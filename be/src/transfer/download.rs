@@ -23,7 +23,7 @@ use crate::transfer::plan::{Fetch, Want, fetch_bytes, low_waste_fetches};
 use crate::transfer::receive::{Targets, receive};
 use crate::transfer::restored_meta::TargetMeta;
 use crate::transfer::stage::{FreeSpace, Staged, Staging};
-use crate::transfer::{RunId, blocking, flush, open, or_cancelled};
+use crate::transfer::{RunId, blocking, flush, open_known, or_cancelled};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_repo::{Checksum, FileRecord, PackId, Repository, SnapshotId, TabletRecord};
@@ -223,7 +223,9 @@ struct Downloader<'a> {
 
 impl Downloader<'_> {
     async fn repository(&self) -> Result<&Repository> {
-        self.repository.get_or_try_init(|| open(self.ctx, self.work.storage.as_ref(), &self.work.repository)).await
+        self.repository
+            .get_or_try_init(|| open_known(&self.ctx.config, self.work.storage.as_ref(), &self.work.repository))
+            .await
     }
 
     /// Copy `tablets` from the peer backends that they name. Returns the tablets that could not be copied.

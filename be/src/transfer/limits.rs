@@ -1,6 +1,6 @@
 //! The limits of transfers.
 //!
-//! A pack upload uses `(coffer_repo::body::READ_AHEAD + 2) * CHUNK_BYTES` = 2 MiB plus network buffers; a fetch uses
+//! A pack upload uses `(coffer_repo::body::READ_AHEAD + 2) * CHUNK_BYTES` = 1.5 MiB plus network buffers; a fetch uses
 //! [`FETCH_QUEUE`] store chunks and one block of [`BLOCK_BYTES`]. [`PACK_SLOTS`] and [`FETCH_SLOTS`] limit their numbers
 //! across all tasks and jobs. They are separate, so that a backup stalled on its storage does not block restores.
 //!
@@ -12,14 +12,17 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Limits concurrent pack uploads across all tasks.
-pub(super) static PACK_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(20));
-/// Maximum concurrent pack uploads per task.
-pub(super) const PACKS: usize = 16;
-/// The same under a rate limit, where more would only delay each pack's checkpoint.
-pub(super) const RATE_LIMITED_PACKS: usize = 4;
+pub(super) static PACK_SLOTS: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(MAX_PACKS + MIN_PACKS));
+/// The concurrent pack uploads with which a task begins; see `streams`.
+pub(super) const FIRST_PACKS: usize = 16;
+pub(super) const MAX_PACKS: usize = 32;
+/// The fewest concurrent pack uploads. Under a rate limit, more would only delay each pack's checkpoint.
+pub(super) const MIN_PACKS: usize = 4;
+/// How often a task looks at its rate while no pack ends.
+pub(super) const RATE_POLL: Duration = Duration::from_millis(250);
 /// Maximum pending pack uploads per task.
 pub(super) const PENDING_PACKS: usize = 4;
-/// The smallest target size to which packs shrink so that a small upload can use [`PACKS`] connections.
+/// The smallest target size to which packs shrink so that a small upload can use [`FIRST_PACKS`] connections.
 pub(super) const MIN_PACK_TARGET_BYTES: u64 = 8 << 20;
 /// Smaller packs are buffered, which takes no more memory than streaming them.
 pub(super) const MIN_UNBUFFERED_BYTES: u64 = 2 << 20;

@@ -30,6 +30,7 @@ mod receive;
 mod restored_meta;
 mod source;
 mod stage;
+mod streams;
 mod substitute;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -47,7 +48,7 @@ use coffer_proto::v1;
 use coffer_repo::{Credential, Repository};
 use coffer_stdx::{Error, Result};
 use coffer_store::requests::Activity;
-use coffer_store::{LocalAccess, Store};
+use coffer_store::{Limited, LocalAccess, Store};
 use std::sync::Arc;
 
 async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
@@ -71,6 +72,7 @@ async fn connect_to(config: &Config, storage: &v1::StorageSpec, name: &str) -> R
     let (storage, key) = coffer_store::keyed::split(storage);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
     let store = coffer_store::open_nonblocking(&storage, &access).await?;
+    let store = Arc::new(Limited::new(store, []).with_download_delay(crate::throttle::delay));
     Ok((coffer_store::metered::wrap(store, name, Activity::of_task(&storage.task_id)), credential))
 }
 

@@ -1,27 +1,31 @@
 //! Sizes the packs of one batch so that they keep many connections busy. Pure.
 
-use crate::transfer::limits::{MIN_PACK_TARGET_BYTES, MIN_UNBUFFERED_BYTES, PACKS};
+use crate::transfer::limits::{FIRST_PACKS, MIN_PACK_TARGET_BYTES, MIN_UNBUFFERED_BYTES};
+use coffer_store::s3::MAX_SINGLE_REQUEST_BYTES;
+
+/// A batch of at least this many packs of one size keeps enough connections busy with one for each.
+const SEVERAL: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PackSizes {
-    /// The bytes that each connection sends if the batch is spread evenly.
-    share: u64,
+    batch_bytes: u64,
 }
 
 impl PackSizes {
     pub(super) fn new(batch_bytes: u64) -> PackSizes {
-        PackSizes { share: (batch_bytes / PACKS as u64).max(MIN_PACK_TARGET_BYTES) }
+        PackSizes { batch_bytes }
     }
 
     /// The target size of a pack, at most `largest`.
     pub(super) fn target(self, largest: u64) -> u64 {
-        self.share.min(largest)
+        (self.batch_bytes / FIRST_PACKS as u64).max(MIN_PACK_TARGET_BYTES).min(largest)
     }
 
-    /// Whether to send a pack unbuffered. That uses one connection, so a pack that would finish long after the others is
-    /// sent in parallel parts instead.
+    /// Whether to send a pack unbuffered. Unless the pack is very large, that uses one connection. So a pack that would finish
+    /// long after the others is buffered, and sent in parallel parts.
     pub(super) fn is_unbuffered(self, pack_bytes: u64) -> bool {
-        (MIN_UNBUFFERED_BYTES..=2 * self.share).contains(&pack_bytes)
+        let is_dominant = pack_bytes > (self.batch_bytes / SEVERAL).max(2 * MIN_PACK_TARGET_BYTES);
+        pack_bytes > MAX_SINGLE_REQUEST_BYTES || pack_bytes >= MIN_UNBUFFERED_BYTES && !is_dominant
     }
 }
 
@@ -38,7 +42,9 @@ mod tests {
 
     #[test]
     fn tiny_packs_and_packs_that_dominate_their_batch_are_buffered() {
-        for (batch, pack, unbuffered) in [(1, 1, false), (8, 8, true), (600, 500, false), (9_000, 500, true)] {
+        for (batch, pack, unbuffered) in
+            [(1, 1, false), (8, 8, true), (177, 31, true), (120, 100, false), (500, 500, true)]
+        {
             assert_eq!(PackSizes::new(batch << 20).is_unbuffered(pack << 20), unbuffered, "{pack} of {batch} MiB");
         }
     }

@@ -5,7 +5,6 @@
 //! `.tmp` directory, whose files the next attempt checks again.
 
 use crate::task::context::ProgressSink;
-use crate::throttle;
 use crate::transfer::blob_writer::{BlobWriter, Destination};
 use crate::transfer::limits::FETCH_QUEUE;
 use crate::transfer::piece::Piece;
@@ -114,7 +113,6 @@ impl Sink {
     fn run(mut self, mut chunks: mpsc::Receiver<Bytes>) -> Result<()> {
         self.next_blob()?;
         while let Some(chunk) = coffer_stdx::blocking::recv(&mut chunks) {
-            throttle::admit(chunk.len() as u64);
             self.push(&chunk)?;
         }
         let finished = self.finish();

@@ -13,11 +13,12 @@ use crate::task::context::{ProgressSink, TaskContext};
 use crate::transfer::base::Bases;
 use crate::transfer::checkpoint::{self, UploadCheckpoint};
 use crate::transfer::limits::{
-    FILES_PER_BATCH, IN_FLIGHT_BYTES, MIN_UNBUFFERED_BYTES, PACK_SLOTS, PACKS, PENDING_PACKS, RATE_LIMITED_PACKS,
+    FILES_PER_BATCH, IN_FLIGHT_BYTES, MIN_UNBUFFERED_BYTES, PACK_SLOTS, PENDING_PACKS, RATE_POLL,
 };
 use crate::transfer::offer::Offer;
 use crate::transfer::pack_sizes::PackSizes;
 use crate::transfer::source::{self, FileAt, Source};
+use crate::transfer::streams::Streams;
 use crate::transfer::{RunId, blocking, notes, open, open_known, or_cancelled, uploaded};
 use crate::{sync, throttle};
 use coffer_proto::v1;
@@ -29,13 +30,16 @@ use coffer_repo::{
 use coffer_stdx::error::Context;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
 pub async fn run(ctx: &TaskContext, work: v1::UploadSnapshot) -> Result<Output> {
@@ -83,6 +87,7 @@ pub(super) async fn upload(
             .flat_map(|storage| &storage.limit)
             .any(|limit| limit.upload_bytes_per_second > 0),
         pending: Arc::new(Semaphore::new(PENDING_PACKS)),
+        sent_bytes: Arc::default(),
         checkpoint: UploadCheckpoint::read(local.checkpoint.clone()).await,
     };
     let UploadedPacks { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
@@ -133,6 +138,8 @@ struct Uploader<'a> {
     is_rate_limited: bool,
     /// Limits the packs whose body the store has not started to read.
     pending: Arc<Semaphore>,
+    /// The bytes of all attempts.
+    sent_bytes: Arc<AtomicU64>,
     checkpoint: UploadCheckpoint,
     bases: Option<Arc<Bases>>,
     offer: Option<Arc<Offer>>,
@@ -157,6 +164,7 @@ impl Uploader<'_> {
         })
         .await?;
         let (mut rest, mut packs, mut new_bytes) = (snapshots.as_slice(), Vec::new(), 0);
+        let mut streams = Streams::new(self.is_rate_limited);
         for number in 0.. {
             if rest.is_empty() {
                 break;
@@ -173,7 +181,7 @@ impl Uploader<'_> {
                 self.ctx.progress.add(all.bytes - new.bytes, all.files - new.files);
                 new_bytes += new.bytes;
             }
-            let (sources, made) = self.batch(number, sources).await?;
+            let (sources, made) = self.batch(number, sources, &mut streams).await?;
             packs.extend(made);
             writer = blocking("manifest", move || {
                 sources.into_iter().try_for_each(|source| writer.tablet(source.record))?;
@@ -191,7 +199,12 @@ impl Uploader<'_> {
     }
 
     /// Upload the new files of these tablets and record their locations. Also returns the packs.
-    async fn batch(&self, number: usize, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<StoredPack>)> {
+    async fn batch(
+        &self,
+        number: usize,
+        mut sources: Vec<Source>,
+        streams: &mut Streams,
+    ) -> Result<(Vec<Source>, Vec<StoredPack>)> {
         let from = &sources;
         let sizes = PackSizes::new(from.iter().map(|source| source::new_size(&source.record).bytes).sum());
         let mut planned = source::packs(from, sizes.target(self.target));
@@ -209,11 +222,18 @@ impl Uploader<'_> {
             })
             .await?;
         }
-        let places: Vec<(StoredPack, Vec<(FileAt, u64)>)> = stream::iter(planned)
-            .map(|pack| self.pack(from, pack, sizes))
-            .buffer_unordered(if self.is_rate_limited { RATE_LIMITED_PACKS } else { PACKS })
-            .try_collect()
-            .await?;
+        let (mut planned, mut running, mut places) = (planned.into_iter(), FuturesUnordered::new(), Vec::new());
+        loop {
+            let room = streams.limit().saturating_sub(running.len());
+            running.extend(planned.by_ref().take(room).map(|pack| self.pack(from, pack, sizes)));
+            streams.observe(running.len(), self.sent_bytes.load(Ordering::Relaxed), Instant::now());
+            match tokio::time::timeout(RATE_POLL, running.next()).await {
+                Ok(Some(stored)) => places.push(stored?),
+                Ok(None) => break,
+                Err(_) => {}
+            }
+        }
+        drop(running);
         let packs = places.iter().map(|(pack, _)| *pack).collect();
         for (pack, places) in places {
             for (at, offset) in places {
@@ -308,10 +328,11 @@ impl Uploader<'_> {
     ) -> Result<PackId> {
         let id = PackId::random(self.prefix, self.part as u8);
         let attempt = Attempt::new(&self.ctx.progress);
-        let sent = attempt.clone();
+        let (sent, sent_bytes) = (attempt.clone(), Arc::clone(&self.sent_bytes));
         let body = PackBody::new(files.to_vec(), move |bytes| {
             on_read();
             sent.add(bytes);
+            sent_bytes.fetch_add(bytes, Ordering::Relaxed);
             throttle::admit(bytes);
         });
         let stored = match packed_bytes(files) {

@@ -12,7 +12,7 @@ use coffer_proto::v1::write_answer::Kind;
 use coffer_stdx::retry::with_fallback;
 use coffer_stdx::{Error, Result};
 use coffer_store::budget::Permit;
-use coffer_store::{ByteStream, ObjectInfo, PutOptions, rechunk, s3};
+use coffer_store::{ByteStream, ObjectInfo, PutOptions, azure, rechunk, s3};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use std::convert::Infallible;
@@ -94,6 +94,16 @@ impl Service {
         self.reads.enter(bytes, wait_ms, request.timeout.is_some()).await
     }
 
+    /// Reserves memory for a write. HDFS and directories have no upload parts, so their writes also use that memory.
+    async fn admit_write(&self, request: &ActiveRequest, bytes: u64, wait_ms: u32) -> Result<Vec<Permit>, String> {
+        let scheme = request.location.split_once("://").map(|(scheme, _)| scheme);
+        let has_parts = scheme.is_some_and(|scheme| s3::SCHEMES.contains(&scheme) || azure::SCHEMES.contains(&scheme));
+        match self.loans.as_ref().filter(|_| !has_parts) {
+            Some(loans) => self.writes.enter_or_borrow(bytes, wait_ms, request.timeout.is_some(), loans).await,
+            None => Ok(vec![self.writes.enter(bytes, wait_ms, request.timeout.is_some()).await?]),
+        }
+    }
+
     async fn write(
         &self,
         has_fallback: bool,
@@ -107,12 +117,12 @@ impl Service {
             0 => WRITE_STREAM_BYTES,
             hint => hint.clamp(SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES),
         };
-        let permit = match self.writes.enter(cost, open.wait_ms, running.timeout.is_some()).await {
-            Ok(permit) => permit,
+        let permits = match self.admit_write(&running, cost, open.wait_ms).await {
+            Ok(permits) => permits,
             Err(why) => return Err(running.refuse(&why)),
         };
         let (ready, asked) = oneshot::channel();
-        let put = running.run(self.clone().write_body(Incoming { open, digests, messages, ready, permit }));
+        let put = running.run(self.clone().write_body(Incoming { open, digests, messages, ready, permits }));
         Ok(running.into_responses(put_responses(with_fallback(has_fallback, put).boxed(), asked)))
     }
 
@@ -130,7 +140,7 @@ impl Service {
     }
 
     async fn write_body(self, put: Incoming) -> Result<ObjectInfo> {
-        let Incoming { open, digests, messages, ready, permit: _permit } = put;
+        let Incoming { open, digests, messages, ready, permits: _permits } = put;
         let store = self.store(open.storage.clone()).await?;
         let received = self.metrics.received.clone();
         let body = receive::body(messages, ready, move |bytes| received.inc_by(bytes));
@@ -150,7 +160,7 @@ struct Incoming {
     digests: Option<v1::BodyDigests>,
     messages: Messages<v1::WriteObject>,
     ready: oneshot::Sender<()>,
-    permit: Permit,
+    permits: Vec<Permit>,
 }
 
 /// The response stream of a put: `Ready`, then `Done`. Polling the stream drives the put, so the put is cancelled when

@@ -266,8 +266,8 @@ async fn eventually(mut holds: impl AsyncFnMut() -> bool) {
 
 /// The minimum memory budget fits one upload part, but four unbuffered uploads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unbuffered_uploads_run_concurrently_and_s3_verifies_them() -> Result<()> {
-    let test = "broker contract::unbuffered_uploads_run_concurrently_and_s3_verifies_them";
+async fn unbuffered_uploads_run_concurrently_and_store_only_whole_bodies() -> Result<()> {
+    let test = "broker contract::unbuffered_uploads_run_concurrently_and_store_only_whole_bodies";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
@@ -295,15 +295,19 @@ async fn unbuffered_uploads_run_concurrently_and_s3_verifies_them() -> Result<()
         let options = PutOptions { create_new: true, length_hint: Some(digests.length) };
         store.put_unbuffered(path, body.flatten().boxed(), digests.clone(), options)
     };
-    let (intact, changed, failed, short) = tokio::join!(
+    let (intact, long, failed, short) = tokio::join!(
         put("f/intact", vec![Ok(data.clone())]),
-        put("f/changed", vec![Ok(data.slice(1..)), Ok("x".into())]),
+        put("f/long", vec![Ok(data.clone()), Ok("x".into())]),
         put("f/failed", vec![Ok(data.clone()), Err(Error::conflict("stop"))]),
         put("f/short", vec![Ok(data.slice(1..))]),
     );
-    let errors = [changed, failed, short].map(|outcome| outcome.unwrap_err().kind());
-    assert_eq!(errors, [ErrorKind::Unavailable, ErrorKind::Conflict, ErrorKind::Invalid]);
+    let errors = [long, failed, short].map(|outcome| outcome.unwrap_err().kind());
+    assert_eq!(errors, [ErrorKind::Invalid, ErrorKind::Conflict, ErrorKind::Invalid]);
     assert!(read_all(&*store, &intact?.path, u64::MAX).await? == data);
+    let new = PutOptions { create_new: true, length_hint: None };
+    let again = store.put_unbuffered("f/intact", from_bytes(vec![8; 9 << 20]), digests.clone(), new).await;
+    assert_eq!(again.unwrap_err().kind(), ErrorKind::AlreadyExists);
+    assert!(read_all(&*store, "f/intact", u64::MAX).await? == data);
     assert_eq!(store.list("f").await?.count().await, 1);
     store.delete("f", true).await
 }

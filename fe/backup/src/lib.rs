@@ -103,4 +103,9 @@ impl Jobs {
     pub fn progress(&self, job: JobId) -> Option<JobProgress> {
         self.shared.board.job(job)
     }
+
+    /// Says which backends slow a running backup down in favour of loads and queries, if any do.
+    pub fn held_back(&self, job: JobId) -> Option<String> {
+        self.shared.board.held_back(job)
+    }
 }

@@ -116,6 +116,14 @@ impl Repository {
         }
     }
 
+    /// The info of the only complete snapshot with this label; `None` unless there is exactly one.
+    pub async fn read_sole_info(&self, label: &str) -> Result<Option<SnapshotInfo>> {
+        let mut infos = self.folder(label).await?;
+        infos.retain(|(object, _)| object.kind == ObjectKind::Info);
+        let [(object, _)] = infos.as_slice() else { return Ok(None) };
+        self.read_info_object(&SnapshotId::new(label, &object.timestamp)?, object).await.map(Some)
+    }
+
     pub(crate) fn several_infos(&self, snapshot: &SnapshotId, count: usize) -> Error {
         Error::conflict(format!(
             "snapshot {snapshot} has {count} info files in repository '{}': two clusters wrote it at once",

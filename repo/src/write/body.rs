@@ -10,11 +10,10 @@ use crate::format::pack::{self, BlobEntry, HEADER_BYTES};
 use bytes::Bytes;
 use coffer_stdx::blocking;
 use coffer_stdx::error::Context as _;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, Result, fsx};
 use coffer_store::ByteStream;
 use coffer_store::buffers::{Buffer, CHUNKS};
 use futures::{Stream, StreamExt, TryStreamExt};
-use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -25,7 +24,7 @@ use tokio::sync::mpsc;
 /// The size of a chunk, which is the payload of one network message.
 pub const CHUNK_BYTES: usize = 512 << 10;
 /// Number of chunks to read ahead of the network.
-pub const READ_AHEAD: usize = 2;
+pub const READ_AHEAD: usize = 1;
 
 /// A local file that becomes a blob.
 #[derive(Debug, Clone)]
@@ -196,7 +195,7 @@ impl<F: Fn(u64)> Producer<F> {
     fn add_file(&mut self, file: &PackFile) -> std::result::Result<(), Stop> {
         let name = file.path.display();
         let corrupt = |what: String| Stop::Failed(Error::corrupt(format!("file {name} {what}")));
-        let mut reader = File::open(&file.path).context(|| format!("open {name}"))?;
+        let mut reader = fsx::open_untouched(&file.path).context(|| format!("open {name}"))?;
         let mut hasher = blake3::Hasher::new();
         let mut left = file.bytes;
         while left > 0 {

@@ -39,8 +39,8 @@ impl Repository {
         self.put(&self.layout.pack(id), body, options, || failure.get()).await
     }
 
-    /// Like [`Repository::put_pack`], but reads the files twice if that saves buffering them. It uses one connection and
-    /// does not retry; after a transient error, use `put_pack`.
+    /// Like [`Repository::put_pack`], but saves the store from buffering the pack. It does not retry; after a transient
+    /// error, use `put_pack`. For a broker of Coffer 0.4.0 or earlier, it may read the files twice.
     pub async fn put_pack_unbuffered(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
         let (failure, copy) = (body.failure(), body.unverified_copy());
         self.put_unbuffered(&self.layout.pack(id), Box::pin(body), Box::pin(copy), bytes, || failure.get()).await

@@ -15,7 +15,7 @@ pub(super) struct Replay {
     body: ByteStream,
     kept: Vec<Bytes>,
     max_kept_bytes: usize,
-    _memory: Option<Permit>,
+    memory: Option<Permit>,
     kept_bytes: usize,
     // Index of the next buffered chunk; `None` once the buffer has overflowed.
     next: Option<usize>,
@@ -26,15 +26,7 @@ impl Replay {
     pub(super) fn new(body: ByteStream, memory: &Budget) -> Replay {
         let memory = memory.try_take(BUFFER_BYTES as u64);
         let most = if memory.is_some() { BUFFER_BYTES } else { MIN_BUFFER_BYTES };
-        Replay {
-            body,
-            kept: Vec::new(),
-            max_kept_bytes: most,
-            _memory: memory,
-            kept_bytes: 0,
-            next: Some(0),
-            failed: None,
-        }
+        Replay { body, kept: Vec::new(), max_kept_bytes: most, memory, kept_bytes: 0, next: Some(0), failed: None }
     }
 
     pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>> {
@@ -63,6 +55,7 @@ impl Replay {
             } else {
                 self.next = None;
                 self.kept.clear();
+                self.memory.take();
             }
         }
         Ok(Some(chunk))
@@ -104,11 +97,13 @@ mod tests {
         }
         let chunk = Bytes::from(vec![1; BUFFER_BYTES]);
         let large = stream::iter([Ok(chunk), Ok(Bytes::from("x"))]).boxed();
-        let mut large = Replay::new(large, &Budget::new(64 << 20));
+        let budget = Budget::new(64 << 20);
+        let mut large = Replay::new(large, &budget);
         large.chunk().await.unwrap();
         assert!(large.rewind());
         assert_eq!(read(&mut large).await.unwrap().len(), BUFFER_BYTES + 1);
         assert!(!large.rewind());
+        assert_eq!(budget.used(), 0, "other uploads can use the buffer's memory");
     }
 
     #[tokio::test]

@@ -4,19 +4,24 @@
 //! either reason is sent again with other headers. The change is remembered only if that request succeeds, so an
 //! unrelated `NotImplemented` cannot turn conditional writes off.
 //!
-//! Without TLS, the service must be able to verify a request's body. One digest is enough: the signature covers either
-//! the body's SHA-256 or a `Content-MD5` header. The service computes MD5 anyway for the ETag, so MD5 is cheaper unless
-//! the CPU has SHA instructions.
+//! The service must be able to verify every request's body, and one digest is enough. Over TLS that is the CRC32, if the
+//! service takes one. Otherwise the signature covers either the body's SHA-256 or a `Content-MD5` header. The service
+//! computes MD5 anyway for the ETag, so MD5 is cheaper unless the CPU has SHA instructions.
 
 use super::failure::Failure;
 use super::settings::Settings;
 use crate::digest::DigestKinds;
 use aws_sdk_s3::config::http::HttpRequest;
 use base64::Engine as _;
-use coffer_stdx::ErrorKind;
+use coffer_stdx::{Error, ErrorKind};
 use md5::{Digest as _, Md5};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long no `aws-chunked` request is sent after the service seems to have refused one.
+const CHUNKS_PAUSE: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Write {
@@ -30,7 +35,7 @@ pub(super) enum Write {
 pub(super) struct Headers {
     conditional: bool,
     md5: bool,
-    tls: bool,
+    crc32_suffices: bool,
 }
 
 impl Headers {
@@ -42,9 +47,9 @@ impl Headers {
         self.md5.then(|| md5_of(body))
     }
 
-    /// Whether the signature must cover the body, because neither TLS nor `Content-MD5` protects it.
+    /// Whether the signature must cover the body, because no other digest protects it.
     pub(super) fn signs_payload(self) -> bool {
-        !self.tls && !self.md5
+        !self.crc32_suffices && !self.md5
     }
 
     /// The digests of the body that a request with these headers carries.
@@ -81,9 +86,10 @@ pub(super) struct Dialect {
     /// Whether multipart completions accept `If-None-Match`. A service may support it on single puts only.
     conditional_completions: AtomicBool,
     md5: AtomicBool,
-    tls: bool,
-    /// The headers with which the service last rejected an unbuffered put.
-    rejected: Mutex<Option<Headers>>,
+    crc32_suffices: bool,
+    /// Whether the service is known to decode `aws-chunked` requests.
+    decodes_chunks: AtomicBool,
+    chunks_paused_until: Mutex<Option<Instant>>,
 }
 
 fn has_sha_instructions() -> bool {
@@ -97,26 +103,42 @@ fn has_sha_instructions() -> bool {
 
 impl Dialect {
     pub(super) fn new(settings: &Settings) -> Dialect {
-        let tls = settings.uses_tls();
+        let crc32_suffices = settings.uses_tls() && settings.checksums;
         Dialect {
             conditional_puts: AtomicBool::new(settings.conditional_writes),
             conditional_completions: AtomicBool::new(settings.conditional_writes),
-            md5: AtomicBool::new(settings.content_md5.unwrap_or(!tls && !has_sha_instructions())),
-            tls,
-            rejected: Mutex::default(),
+            md5: AtomicBool::new(settings.content_md5.unwrap_or(!crc32_suffices && !has_sha_instructions())),
+            crc32_suffices,
+            decodes_chunks: AtomicBool::new(settings.is_amazon()),
+            chunks_paused_until: Mutex::default(),
         }
     }
 
-    /// The headers for an unbuffered put. Such a put cannot be repeated with other headers, so after a rejection this
-    /// returns `None` until a buffered put has changed them.
-    pub(super) fn unbuffered(&self) -> Option<Headers> {
+    /// The headers for a request that cannot be repeated with others.
+    pub(super) fn current(&self) -> Headers {
         let (conditional, md5) = (self.conditional_puts.load(Ordering::Relaxed), self.md5.load(Ordering::Relaxed));
-        let headers = Headers { conditional, md5, tls: self.tls };
-        (*self.rejected.lock().unwrap_or_else(PoisonError::into_inner) != Some(headers)).then_some(headers)
+        Headers { conditional, md5, crc32_suffices: self.crc32_suffices }
     }
 
-    pub(super) fn record_unbuffered_rejection(&self, headers: Headers) {
-        *self.rejected.lock().unwrap_or_else(PoisonError::into_inner) = Some(headers);
+    /// The headers for an `aws-chunked` put, or `None` if the service should not get one. Such a put cannot carry an MD5.
+    pub(super) fn chunked(&self) -> Option<Headers> {
+        let paused_until = *self.chunks_paused_until.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(self.current()).filter(|headers| !headers.md5 && paused_until.is_none_or(|until| until <= Instant::now()))
+    }
+
+    pub(super) fn decodes_chunks(&self) -> bool {
+        self.decodes_chunks.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_decoded_chunks(&self) {
+        self.decodes_chunks.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn pause_chunks(&self, error: &Error) {
+        if self.chunked().is_some() {
+            tracing::info!(%error, "an aws-chunked upload failed, so packs are sent in parts for the next hour");
+        }
+        *self.chunks_paused_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + CHUNKS_PAUSE);
     }
 
     /// Send a request, at most three times, until the service accepts its headers.
@@ -130,7 +152,7 @@ impl Dialect {
             Write::Part => None,
         };
         let conditional = condition.is_some_and(|supported| supported.load(Ordering::Relaxed));
-        let mut headers = Headers { conditional, md5: self.md5.load(Ordering::Relaxed), tls: self.tls };
+        let mut headers = Headers { conditional, ..self.current() };
         let answer = loop {
             match request(headers).await {
                 Ok(answer) => break answer,

@@ -61,6 +61,15 @@ impl UploadProgress {
         UploadProgress { length, body: Arc::new(Mutex::new(body)), stall_timer }
     }
 
+    /// The body, for a request that encodes it and therefore does not use this interceptor.
+    pub(super) fn take_body(&self) -> SdkBody {
+        self.take_pieces().map_or_else(SdkBody::empty, SdkBody::from_body_1_x)
+    }
+
+    fn take_pieces(&self) -> Option<Pieces> {
+        self.body.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
     /// Waits for the response for as long as the body makes progress. `stall` is the stall timeout for a large body.
     pub(super) async fn await_response<T, E>(
         &self,
@@ -104,7 +113,7 @@ impl Intercept for UploadProgress {
         _: &RuntimeComponents,
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
-        if let Some(pieces) = self.body.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(pieces) = self.take_pieces() {
             *context.request_mut().body_mut() = SdkBody::from_body_1_x(pieces);
         }
         Ok(())

@@ -35,7 +35,7 @@ use tokio::task::{JoinError, JoinSet};
 use uuid::Uuid;
 
 /// Maximum concurrent part uploads per object.
-pub(crate) const MAX_CONCURRENT_PARTS: usize = 4;
+pub(crate) const MAX_CONCURRENT_PARTS: usize = 8;
 /// Minimum memory reserved for a put, however small its length hint.
 pub(crate) const MIN_RESERVED_BYTES: u64 = 64 << 10;
 /// Puts up to this size use the retry policy of small requests. The stall timeout of a larger put is too long to allow
@@ -47,7 +47,7 @@ const BROKER_BUDGET_PER_PART: u64 = 4;
 /// The object metadata key that holds the put's unique id.
 const PUT_ID_KEY: &str = "coffer-put";
 
-type Parts = JoinSet<Result<CompletedPart>>;
+pub(super) type Parts = JoinSet<Result<CompletedPart>>;
 
 pub(super) struct Upload {
     inner: Arc<Inner>,
@@ -92,6 +92,14 @@ impl Upload {
             self.put_multipart(first, cut, room).await?
         };
         Ok(ObjectInfo { path: self.path.clone(), bytes, modified_ms: now_ms() })
+    }
+
+    /// Like [`Upload::run`] for a body of exactly `length` bytes, but keeps no part for a retry; see `draining`.
+    pub(super) async fn run_draining(&self, body: ByteStream, length: u64) -> Result<()> {
+        self.check_length()?;
+        let begun = self.begin().await?;
+        let sent = self.inner.drain_parts(&self.key, &begun.id, body, length, self.sizes.of(1)).await;
+        self.finish(begun, sent.map(|parts| (parts, length))).await.map(drop)
     }
 
     /// Rejects an object whose length hint exceeds the S3 limit or the memory budget.
@@ -157,11 +165,7 @@ impl Upload {
     async fn put_multipart(&self, first: Bytes, mut cut: PartSplitter, mut room: PartMemory) -> Result<u64> {
         let begun = self.begin().await?;
         let sent = self.send(&begun.id, first, &mut cut, &mut room).await;
-        let outcome = self.finish(begun, sent).await;
-        if outcome.is_ok() {
-            self.inner.sweep_once(&self.key);
-        }
-        outcome
+        self.finish(begun, sent).await
     }
 
     /// Completes the multipart upload if all parts were sent, and aborts it on any error.
@@ -170,8 +174,9 @@ impl Upload {
             Ok((parts, bytes)) => self.complete(&begun.id, parts).await.map(|()| bytes),
             Err(error) => Err(error),
         };
-        if outcome.is_err() {
-            begun.abort().await;
+        match outcome {
+            Ok(_) => self.inner.sweep_once(&self.key),
+            Err(_) => begun.abort().await,
         }
         begun.ended = true;
         outcome
@@ -349,14 +354,14 @@ fn parts_gone(error: Error) -> Error {
 }
 
 /// Waits for one part upload to finish. Returns false if none is in flight.
-async fn collect(under_way: &mut Parts, stored: &mut Vec<CompletedPart>) -> Result<bool> {
+pub(super) async fn collect(under_way: &mut Parts, stored: &mut Vec<CompletedPart>) -> Result<bool> {
     let Some(done) = under_way.join_next().await else { return Ok(false) };
     stored.push(joined_part(done)?);
     Ok(true)
 }
 
 /// Awaits `more`, a read from the possibly slow body, but fails as soon as a part upload fails.
-async fn unless_a_part_fails<T>(
+pub(super) async fn unless_a_part_fails<T>(
     more: impl Future<Output = Result<T>>,
     under_way: &mut Parts,
     stored: &mut Vec<CompletedPart>,

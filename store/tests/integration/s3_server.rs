@@ -8,7 +8,7 @@ use coffer_stdx::{Error, ErrorKind, Result, testing};
 use coffer_store::retrying::Retrying;
 use coffer_store::s3::{S3Store, Scale};
 use coffer_store::suite::Suite;
-use coffer_store::suite::wire::Wire;
+use coffer_store::suite::wire::{Harm, Way, Wire};
 use coffer_store::{Budget, LocalAccess, PutOptions, Store, from_bytes, open, read_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::process::Output;
@@ -334,6 +334,37 @@ async fn a_stalled_connection_does_not_hang_the_store() -> Result<()> {
     let store = S3Store::open_with(&spec, &Budget::new(64 << 20), scale)?;
     let store = Retrying::new(Arc::new(store), S3Store::RETRY);
     Suite::new(Arc::new(store), "suite").only("large").wire(wire, false).silence().run().await
+}
+
+/// The first put uses signed chunks. Its failure makes the store send parts, as it does from the start with `Content-MD5`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_server_refuses_an_unbuffered_put_with_a_changed_byte() -> Result<()> {
+    let test = "s3_server::the_server_refuses_an_unbuffered_put_with_a_changed_byte";
+    let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
+    let wire = Wire::to(endpoint.trim_start_matches("http://")).await?;
+    let data = bytes::Bytes::from_iter((0..(8 << 20) + 99_999).map(|at: u32| (at % 251) as u8));
+    let digests = coffer_store::digest::BodyDigests { length: data.len() as u64, ..Default::default() };
+    for (md5, faults) in [
+        ("false", [None, Some(1 << 20), Some(8_480_000)]),
+        ("false", [Some(9_000), Some(9_000), None]),
+        ("true", [Some(9_000), None, Some(8_300_000)]),
+    ] {
+        let mut spec = spec(&format!("http://{}", wire.address()), true, &uuid::Uuid::new_v4().to_string());
+        spec.properties.insert("s3.content_md5".to_owned(), md5.to_owned());
+        let store = open(&spec, &LocalAccess::default())?;
+        for fault in faults {
+            fault.inspect(|after| wire.arm(Way::Up, *after, Harm::Garble));
+            let put = store.put_unbuffered("a", from_bytes(data.clone()), digests.clone(), PutOptions::default()).await;
+            if fault.is_some() {
+                assert!(wire.has_harmed() && put.is_err_and(|error| error.kind().is_transient()), "{md5} {faults:?}");
+                assert_eq!(store.list("").await?.count().await, 0);
+            } else {
+                assert!(read_all(&*store, &put?.path, u64::MAX).await? == data);
+                store.delete("a", false).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Uses a bucket with a 1 MiB quota.

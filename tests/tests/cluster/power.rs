@@ -153,6 +153,60 @@ async fn the_last_acknowledged_change_survives_a_cluster_wide_power_loss() -> Ou
     until_replicas_are_healthy(&cluster).await
 }
 
+/// Each load takes another way: it creates its tablets, adds to them, overwrites them, or has too many for single syncs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_load_is_durable_without_syncing_the_files_of_others() -> Outcome {
+    let cluster = Cluster::builder().backends(1).brokers(0).power_cuts().start().await?;
+    let mut sql = cluster.sql();
+    sql.run("CREATE DATABASE d").await?;
+    for (table, buckets) in [("few", 3), ("many", 70)] {
+        let layout = format!("DISTRIBUTED BY HASH(k) BUCKETS {buckets} PROPERTIES ('replication_num' = '1')");
+        sql.run(&format!("CREATE TABLE d.{table} (k INT) {layout}")).await?;
+    }
+    let values = (1..=500).map(|k| format!("({k})")).collect::<Vec<_>>().join(", ");
+    for (verb, table, loss, sum) in [
+        ("INTO", "few", Loss::All, "125250"),
+        ("INTO", "few", Loss::Bytes, "250500"),
+        ("INTO", "few", Loss::All, "375750"),
+        ("OVERWRITE TABLE", "few", Loss::All, "125250"),
+        ("INTO", "many", Loss::All, "125250"),
+    ] {
+        let foreign = cluster.node("be-1").data.join("foreign");
+        std::fs::write(&foreign, "unsynced")?;
+        cluster.sql().run(&format!("INSERT {verb} d.{table} VALUES {values}")).await?;
+        cluster.cut_power(&["fe-1", "be-1"], loss).await?;
+        assert_eq!(cluster.sql().scalar(&format!("SELECT sum(k) FROM d.{table}")).await?, sum);
+        assert_eq!(std::fs::read(&foreign).is_ok_and(|bytes| !bytes.is_empty()), table == "many", "{verb} {table}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_committed_load_is_published_from_its_staged_rows_after_a_power_loss() -> Outcome {
+    let cluster = Cluster::builder().backends(1).brokers(0).power_cuts().start().await?;
+    let mut sql = cluster.sql();
+    sql.run("CREATE DATABASE d").await?;
+    sql.run("CREATE TABLE d.t (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 PROPERTIES ('replication_num' = '1')").await?;
+    let tablet = sql.query("SHOW TABLETS FROM d.t").await?.pop().context("no tablet")?.get("TabletId").to_owned();
+    // A directory in the place of the new meta makes every publish fail. It is not synced, so the cut removes it.
+    std::fs::create_dir_all(cluster.node("be-1").data.join(format!("data/{tablet}/meta.tmp")))?;
+    let publish_failed = eventually("the publish fails", LIMIT, || async {
+        ensure!(cluster.logs().contains("meta.tmp"), "{}", cluster.logs());
+        Ok(())
+    });
+    tokio::select! {
+        failed = publish_failed => failed?,
+        inserted = sql.run("INSERT INTO d.t VALUES (1), (2)") => inserted?,
+    }
+    cluster.cut_power(&["be-1"], Loss::All).await?;
+    eventually("the load is published", LIMIT, || async {
+        let sum = cluster.sql().scalar("SELECT sum(k) FROM d.t").await?;
+        ensure!(sum == "3", "{sum}");
+        Ok(())
+    })
+    .await
+}
+
 fn number(name: &str, default: u64) -> anyhow::Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().with_context(|| format!("{name} is no number")))
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tablet::testing::load;
-use crate::transfer::limits::{PACKS, PENDING_PACKS};
+use crate::transfer::limits::{FIRST_PACKS, PENDING_PACKS};
 use arrow::array::{Int32Array, RecordBatch, StringArray};
 use coffer_repo::Credential;
 use coffer_store::digest::{self, BodyDigests, DigestKinds};
@@ -109,7 +109,7 @@ async fn upload_packs(packs: usize, rows: &[RecordBatch], together: usize, crede
 
 #[tokio::test]
 async fn more_packs_start_as_the_store_admits_them() {
-    assert_eq!(upload_packs(PACKS, &[batch(&[1])], PACKS, &Credential::None).await, 0);
+    assert_eq!(upload_packs(FIRST_PACKS, &[batch(&[1])], FIRST_PACKS, &Credential::None).await, 0);
 }
 
 #[tokio::test]

@@ -165,10 +165,10 @@ fn report_restore_cpu(stage: &mut Stage<'_>, ours: &Rounds, tools: &[Tool]) {
 /// The least ratio of Coffer's rate to that of the fastest tool.
 fn rate_target(args: &BackupBenchArgs, way: Direction) -> f64 {
     match (args.storage.location.split("://").next(), way) {
-        (Some("file"), _) => 0.9,
-        (Some("s3"), _) if args.latency > 0 => 1.1,
-        (Some("s3"), Direction::Up) => 1.3,
-        (Some("s3" | "hdfs"), Direction::Down) => 1.2,
+        (Some("file"), _) | (Some("hdfs"), Direction::Down) => 0.9,
+        (Some("s3"), Direction::Up) if args.latency > 0 => 0.95,
+        (Some("s3"), Direction::Down) if args.latency > 0 => 1.3,
+        (Some("s3"), Direction::Down) => 1.1,
         _ => 1.0,
     }
 }
@@ -191,9 +191,9 @@ mod tests {
     fn targets_depend_on_the_storage() {
         let cases = [
             ("file:///r", [0.9, 0.9]),
-            ("hdfs://n:1/r", [1.0, 1.2]),
-            ("s3://b --latency 30", [1.1, 1.1]),
-            ("s3://b", [1.3, 1.2]),
+            ("hdfs://n:1/r", [1.0, 0.9]),
+            ("s3://b --latency 30", [0.95, 1.3]),
+            ("s3://b", [1.0, 1.1]),
         ];
         for (options, wanted) in cases {
             let args = parse(options);

@@ -64,7 +64,8 @@ impl Stage<'_> {
 
     /// Backs up a table under `label`. Returns the time from the statement to the end of the job.
     pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Timing> {
-        let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
+        let statement =
+            format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table}) PROPERTIES (\"wait\" = \"true\")");
         let show = client::show_backup(DATABASE, label);
         self.transfers(tree).cache_source()?;
         self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
@@ -89,7 +90,7 @@ impl Stage<'_> {
         let statement = format!(
             "RESTORE SNAPSHOT {DATABASE}.{label} FROM {REPOSITORY} ON ({table} AS {alias}) \
              PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
-             \"force_download\" = \"true\")"
+             \"force_download\" = \"true\", \"wait\" = \"true\")"
         );
         let show = client::show_restore(DATABASE, label);
         self.transfers(tree).evict_stored().await?;

@@ -1,7 +1,7 @@
 //! The tasks of a backup that backends run: linking, uploading and unlinking tablet files.
 
 use super::leased_bases::LeasedBases;
-use crate::job::action::{Fact, Task};
+use crate::job::action::{Fact, Key, Task};
 use crate::job::limits;
 use crate::job_context::{JobContext, failures, gone, unexpected};
 use coffer_fe_meta::catalog::job::ManifestPart;
@@ -9,12 +9,19 @@ use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_proto::v1;
+use coffer_proto::v1::pace_client::PaceClient;
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::time::now_ms;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
+use std::convert::Infallible;
+use std::time::Duration;
+use tonic::Response;
+
+const PACE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn snapshot(runner: &JobContext, backend: BackendId, task: &Task) -> Result<Fact> {
     let job = runner.id;
@@ -72,7 +79,12 @@ pub(super) async fn upload(
         pack_prefix,
         reuse,
     });
-    match runner.send(task.key, backend, format!("upload/{job}/{part}"), work).await? {
+    let output = tokio::select! {
+        biased;
+        output = runner.send(task.key, backend, format!("upload/{job}/{part}"), work) => output?,
+        never = watch_pace(runner, backend, task.key).boxed() => match never {},
+    };
+    match output {
         Some(Output::Uploaded(done)) => Ok(Fact::Uploaded(ManifestPart {
             name: done.manifest,
             bytes: done.manifest_bytes,
@@ -82,6 +94,22 @@ pub(super) async fn upload(
             files: done.blobs,
         })),
         other => Err(unexpected(backend, "UploadSnapshot", other.as_ref())),
+    }
+}
+
+/// Keeps asking whether the backend holds its uploads back.
+async fn watch_pace(runner: &JobContext, backend: BackendId, key: Key) -> Infallible {
+    let context = &runner.context;
+    let get = async |channel| PaceClient::new(channel).get(v1::GetPace::default()).await;
+    loop {
+        tokio::time::sleep(PACE_INTERVAL).await;
+        match async { context.backends.call(&context.backend(backend)?, get).await }.await {
+            // A backend of Coffer 0.4.0 lacks the service.
+            Err(error) if error.kind() == ErrorKind::NotSupported => return std::future::pending().await,
+            pace => {
+                context.shared.board.report_pace(runner.id, key, pace.map(Response::into_inner).unwrap_or_default())
+            }
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //! any state. A plan either proposes one change or starts tasks, and omits tasks that already run. It is therefore
 //! enough to plan after each event, and harmless to plan twice.
 //!
-//! Only tablets with a version above 1 have files. Each is hard-linked on two replicas ([`LINKS`]) and uploaded from
+//! Only tablets with a version above 1 have files. Each is hard-linked on two replicas ([`LINKS`](crate::job::links::LINKS)) and uploaded from
 //! the less loaded backend. If that backend fails, stays down, or stalls while the repository is reachable, the tablet
 //! moves to a new part on the other one, whose snapshot is unaffected by later loads and compactions. If no replica is
 //! left, the job fails with an error that names the tablet.
@@ -24,6 +24,7 @@ pub mod estimate;
 pub(crate) mod kind;
 pub(crate) mod label;
 mod leased_bases;
+mod linking;
 pub(crate) mod loss;
 mod replicas;
 mod repository_tasks;
@@ -36,18 +37,17 @@ pub(crate) mod tally;
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::{AWAIT_HOLDER_MS, Facts, GIVE_UP_AFTER_MS, Health};
 use crate::job::common::{self, Allowance};
-use crate::job::links::{LINKS, Links};
+use crate::job::links::Links;
 use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, Sweep, UploadPart};
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::command::{Command, Counts};
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
-use replicas::{Availability, Choice, Load, ReplicaSelector, rotated_replicas};
+use replicas::{Choice, Load, ReplicaSelector};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 
-const SNAPSHOT_BATCH: usize = 5_000;
 /// Maximum tablets per upload task, and so per manifest part. Each task has a fixed cost of a dozen requests and some
 /// fsyncs; this many tablets of a few small files roughly fill a pack.
 pub const UPLOAD_BATCH: usize = 2_000;
@@ -76,7 +76,6 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     };
     let mut actions = match &job.state {
         BackupState::Pending => advance(job, facts, BackupState::Snapshoting, None),
-        BackupState::Snapshoting if awaits_last_snapshots(job, memory, facts) => Vec::new(),
         BackupState::Snapshoting => make_snapshots(job, memory, facts),
         BackupState::UploadSnapshot { holders } => advance(job, facts, after_snapshots(job, holders, memory), None),
         BackupState::Uploading { parts } => upload(job, parts, memory, facts),
@@ -146,80 +145,15 @@ fn after_snapshots(job: &BackupJob, holders: &[(BackendId, Vec<TabletId>)], memo
     BackupState::Uploading { parts }
 }
 
-/// Starts at most one snapshot task per backend.
-fn start_snapshots(
-    wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
-    memory: &Memory,
-    facts: &Facts,
-    actions: &mut Vec<Action>,
-) {
-    for (backend, mut tablets) in wanted {
-        tablets.truncate(SNAPSHOT_BATCH);
-        let task = Task { key: Key::Snapshot(backend), backend: Some(backend), tablets };
-        common::start(memory, facts, task, actions);
-    }
-}
-
-/// Whether running tasks on live backends cover all missing snapshots. Counting is much cheaper than looking up each
-/// tablet in [`make_snapshots`], which still decides once the last task has ended.
-fn awaits_last_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> bool {
-    let is_live = |key: &Key| matches!(key, Key::Snapshot(backend) if facts.up(*backend));
-    let running = memory.tasks.iter().filter(|(key, task)| task.running && is_live(key));
-    let requested: usize = running.map(|(_, task)| task.tablets.len()).sum();
-    let needed = tablets_to_upload(job, memory).map(|(tablet, _)| tablet.replicas.len().min(LINKS));
-    requested > 0 && memory.bad.is_empty() && memory.links.count() + requested == needed.sum::<usize>()
-}
-
-/// Snapshots (hard-links) each tablet on up to [`LINKS`] usable replicas. The first snapshot is required; the job waits
-/// for another only while a live backend has retries left.
 fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
-    let able = ReplicaSelector::new(memory, facts);
-    let mut wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
-    let (mut running, mut wake) = (memory.carried.is_tentative, None);
-    for (tablet, version) in tablets_to_upload(job, memory) {
-        let links = memory.links.of(tablet.id);
-        let mut missing = LINKS.saturating_sub(links.len());
-        let (mut asked, mut soon) = (missing == 0, None::<u64>);
-        for backend in rotated_replicas(tablet).filter(|backend| !links.contains(backend)) {
-            if missing == 0 {
-                break;
-            }
-            match able.availability(tablet.id, backend) {
-                // Tablets beyond the batch limit are requested after this task ends.
-                Availability::Now => {
-                    let batch = wanted.entry(backend).or_default();
-                    if batch.len() < SNAPSHOT_BATCH {
-                        batch.push((tablet.id, version));
-                    }
-                }
-                Availability::AfterTask => running = true,
-                Availability::Soon(at) => {
-                    soon = soon.into_iter().chain([at]).min();
-                    continue;
-                }
-                Availability::Later(_) | Availability::Never => continue,
-            }
-            missing -= 1;
-            asked = true;
+    match linking::plan(job, memory, facts) {
+        Ok(Some(actions)) => actions,
+        Ok(None) => {
+            let to = BackupState::UploadSnapshot { holders: assign_uploads(job, memory, facts) };
+            advance(job, facts, to, Some(memory.carried.added_to(memory.counts)))
         }
-        if asked {
-            continue;
-        }
-        if links.is_empty() {
-            match able.retry_time(tablet, version) {
-                Ok(at) => soon = Some(at),
-                Err(error) => return common::cancel(job.id, &error, facts.now_ms),
-            }
-        }
-        wake = wake.into_iter().chain(soon).min();
+        Err(error) => common::cancel(job.id, &error, facts.now_ms),
     }
-    if wanted.is_empty() && !running && wake.is_none() {
-        let to = BackupState::UploadSnapshot { holders: assign_uploads(job, memory, facts) };
-        return advance(job, facts, to, Some(memory.carried.added_to(memory.counts)));
-    }
-    let mut actions: Vec<Action> = wake.map(Action::WakeAt).into_iter().collect();
-    start_snapshots(wanted, memory, facts, &mut actions);
-    actions
 }
 
 /// Assigns each tablet's upload to a backend with its snapshot, preferring live ones with the fewest assigned bytes.
@@ -420,9 +354,10 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
         return actions;
     }
     let versions: HashMap<TabletId, u64> = tablets(job).map(|(tablet, version)| (tablet.id, version)).collect();
-    let versioned = |ids: Vec<TabletId>| ids.into_iter().filter_map(|id| Some((id, *versions.get(&id)?))).collect();
-    let wanted = missing.into_iter().map(|(backend, ids)| (backend, versioned(ids))).collect();
-    start_snapshots(wanted, memory, facts, &mut actions);
+    for (backend, ids) in missing {
+        let tablets = ids.into_iter().filter_map(|id| Some((id, *versions.get(&id)?)));
+        linking::start_task(backend, tablets, memory, facts, &mut actions);
+    }
     actions
 }
 

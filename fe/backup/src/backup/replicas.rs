@@ -58,6 +58,21 @@ impl<'p> ReplicaSelector<'p> {
         self.backends.get(&backend).copied().unwrap_or(Availability::Never)
     }
 
+    pub(crate) fn is_idle(&self, backend: BackendId) -> bool {
+        self.backends.get(&backend) == Some(&Availability::Now)
+    }
+
+    /// Each backend with a number that changes only if its availability affects the choice of replicas.
+    pub(crate) fn classes(&self) -> Vec<(BackendId, u8)> {
+        let class = |availability: &Availability| match availability {
+            Availability::Now | Availability::AfterTask => 0,
+            Availability::Soon(_) => 1,
+            Availability::Later(_) => 2,
+            Availability::Never => 3,
+        };
+        self.backends.iter().map(|(backend, availability)| (*backend, class(availability))).collect()
+    }
+
     /// For a tablet with no replica available now: when to retry, or an error if none will become available.
     pub(crate) fn retry_time(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
         let times = rotated_replicas(tablet).filter_map(|backend| match self.availability(tablet.id, backend) {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::job::cluster_status::MOVE_AFTER_MS;
+use crate::job::links::LINKS;
 use crate::simulation::{Faults, World};
 use coffer_fe_meta::catalog::job::BackupJob;
 

@@ -15,9 +15,8 @@ struct TabletLinks {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
-    /// Each plan looks up all tablets in about the order of their ids, so a hash map would miss the CPU cache for each.
+    /// A plan looks up tablets in about the order of their ids, so a hash map would miss the CPU cache for each.
     tablets: BTreeMap<TabletId, TabletLinks>,
-    count: usize,
 }
 
 impl Links {
@@ -34,17 +33,11 @@ impl Links {
         self.tablets.get(&tablet).map_or(0, |made| made.bytes)
     }
 
-    /// The number of snapshots, counting at most [`LINKS`] per tablet.
-    pub(crate) fn count(&self) -> usize {
-        self.count
-    }
-
     /// Records a backend's snapshot of a tablet. Returns true if no snapshot of the tablet was recorded before.
     pub(crate) fn add(&mut self, tablet: TabletId, backend: BackendId, bytes: u64) -> bool {
         let known = self.tablets.len();
         let made = self.tablets.entry(tablet).or_insert_with(|| TabletLinks { on: Vec::with_capacity(LINKS), bytes });
         if !made.on.contains(&backend) {
-            self.count += usize::from(made.on.len() < LINKS);
             made.on.push(backend);
         }
         self.tablets.len() > known
@@ -52,27 +45,7 @@ impl Links {
 
     pub(crate) fn remove(&mut self, tablet: TabletId, backend: BackendId) {
         if let Some(made) = self.tablets.get_mut(&tablet) {
-            self.count -= made.on.len().min(LINKS);
             made.on.retain(|other| *other != backend);
-            self.count += made.on.len().min(LINKS);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeated_and_surplus_snapshots_are_not_counted() {
-        let mut links = Links::default();
-        for (backend, count) in [(1, 1), (1, 1), (2, 2), (3, 2)] {
-            links.add(TabletId(1), BackendId(backend), 0);
-            assert_eq!(links.count(), count);
-        }
-        for (backend, count) in [(1, 2), (1, 2), (2, 1), (3, 0)] {
-            links.remove(TabletId(1), BackendId(backend));
-            assert_eq!(links.count(), count);
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod progress;
 mod rate;
 pub(crate) mod retry_policy;
 pub mod runtime_state;
+pub(crate) mod snapshot_queue;
 pub(crate) mod stall;
 pub(crate) mod stalled_backend;
 pub mod verify_state;

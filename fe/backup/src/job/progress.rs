@@ -7,7 +7,7 @@ use crate::job::action::Key;
 use crate::job::rate::{Rate, WINDOW};
 use crate::job::runtime_state::Memory;
 use coffer_proto::ids::{BackendId, JobId};
-use coffer_proto::v1::Progress;
+use coffer_proto::v1::{CurrentPace, Progress};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -74,6 +74,8 @@ impl JobProgress {
 struct Board {
     shown: JobProgress,
     transfer: Option<Transfer>,
+    /// The limit under which each running upload was last found.
+    held_back: BTreeMap<Key, CurrentPace>,
 }
 
 /// A job's transfer statistics under this leader.
@@ -137,6 +139,7 @@ impl ProgressBoard {
             (*key, shown)
         };
         board.shown.tasks = memory.tasks.iter().map(task).collect();
+        board.held_back.retain(|key, _| memory.tasks.get(key).is_some_and(|task| task.running));
         board.shown.downloaded = memory.downloaded.values().sum::<u64>() + memory.verifying.checked_bytes();
         (board.shown.files, board.shown.bytes) = (memory.counts.files, memory.counts.bytes);
         board.shown.passed_over = memory.passed_over();
@@ -154,6 +157,30 @@ impl ProgressBoard {
             task.progress = *progress;
             board.measure();
         }
+    }
+
+    pub(crate) fn report_pace(&self, job: JobId, key: Key, pace: CurrentPace) {
+        if let Some(board) = self.jobs().get_mut(&job) {
+            board.held_back.insert(key, pace);
+        }
+    }
+
+    /// Says which backends slow the job down in favour of their users, if any do.
+    pub(crate) fn held_back(&self, job: JobId) -> Option<String> {
+        let jobs = self.jobs();
+        let board = jobs.get(&job)?;
+        let limited = board.held_back.iter().filter(|(_, pace)| pace.bytes_per_second > 0);
+        let backends =
+            BTreeMap::from_iter(limited.filter_map(|(key, pace)| Some((board.shown.tasks.get(key)?.backend?, pace))));
+        let (backend, pace) = backends.iter().min_by_key(|(_, pace)| pace.bytes_per_second)?;
+        let (busy, mib) = (if pace.is_for_disk { "disks" } else { "CPUs" }, pace.bytes_per_second >> 20);
+        let others = match backends.len() {
+            1 => String::new(),
+            count => format!("; {count} backends are slowed down in all"),
+        };
+        Some(format!(
+            "Held back in favour of loads and queries: backend {backend} is limited to {mib} MiB/s because its {busy} are busy{others}"
+        ))
     }
 
     /// Files that a running task has transferred so far.
@@ -203,6 +230,32 @@ mod tests {
         assert_eq!(told(running(None, 5), Some(1.0), 60), None);
         assert_eq!(told(running(None, 0), None, 15), None, "it has only begun");
         assert!(told(running(None, 5), None, 16).unwrap().starts_with("no data was transferred for 15 s"));
+    }
+
+    #[test]
+    fn a_job_is_held_back_only_while_a_running_task_is() {
+        let (board, job, mut memory) = (ProgressBoard::default(), JobId(1), Memory::default());
+        let report = |part: u32, mib: u64| {
+            let mut pace = CurrentPace::default();
+            (pace.bytes_per_second, pace.is_for_disk) = (mib << 20, part == 2);
+            board.report_pace(job, Key::Upload(part), pace);
+            board.held_back(job).map(|text| text.split_once(": ").unwrap().1.to_owned())
+        };
+        for part in [1, 2] {
+            memory.started(&Task {
+                key: Key::Upload(part),
+                backend: Some(BackendId(part.into())),
+                tablets: Vec::new(),
+            });
+        }
+        board.publish(job, &memory, None);
+        assert_eq!(report(1, 0), None);
+        assert_eq!(report(1, 80).unwrap(), "backend 1 is limited to 80 MiB/s because its CPUs are busy");
+        let both = "backend 2 is limited to 32 MiB/s because its disks are busy; 2 backends are slowed down in all";
+        assert_eq!(report(2, 32).unwrap(), both);
+        memory.stopped(Key::Upload(2));
+        board.publish(job, &memory, None);
+        assert_eq!(report(1, 0), None);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::job::carried::Carried;
 use crate::job::links::{LINKS, Links};
 use crate::job::placement::PlacementCache;
 use crate::job::retry_policy::{Verdict, is_transient, verdict};
+use crate::job::snapshot_queue::SnapshotQueues;
 use crate::job::stalled_backend::StalledBackends;
 use crate::job::verify_state::Verifying;
 use coffer_fe_cluster::timeouts::Timeouts;
@@ -79,6 +80,7 @@ pub struct Memory {
     pub verifying: Verifying,
     pub(crate) timeouts: Timeouts,
     pub(crate) carried: Carried,
+    pub(crate) snapshot_queues: SnapshotQueues,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,14 +3,19 @@
 //! A manifest part lists up to four times as many tablets as a download task, so several tasks need each part. The
 //! leader reads the parts once, when the first download starts, and sends each task its tablets' records. A backend
 //! reads a part itself only for records over the size limits, or if a peer copy fails. A new leader rebuilds the index.
+//!
+//! The RESTORE statement has just read the same parts for their sizes. It hands the records of a small restore to the job, which
+//! saves round trips to the storage.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
+use coffer_proto::ids::JobId;
 use coffer_proto::v1;
 use coffer_repo::verdict::is_damage;
-use coffer_repo::{Repository, SnapshotId};
+use coffer_repo::{Repository, SnapshotId, TabletRecord};
 use coffer_stdx::{Error, Result};
 use futures::future::join_all;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
@@ -22,6 +27,11 @@ const READS: usize = 16;
 const KEPT_RECORD_BYTES: usize = 128 << 20;
 /// Maximum bytes of records per task.
 const TASK_RECORD_BYTES: usize = 4 << 20;
+/// Maximum tablets, and bytes of their records, that a statement keeps for its job.
+const EARLY_TABLETS: usize = 20_000;
+const EARLY_RECORD_BYTES: usize = 4 << 20;
+/// Maximum such indexes that wait for their jobs.
+const EARLY_INDEXES: usize = 4;
 
 #[derive(Debug)]
 struct Entry {
@@ -39,6 +49,46 @@ pub(crate) struct Index {
     damage: Option<Error>,
 }
 
+/// Collects the records that a statement reads, and their bytes, until they exceed the limits.
+pub(crate) struct EarlyIndex(Mutex<Option<(Index, usize)>>);
+
+impl EarlyIndex {
+    pub(crate) fn new(tablets: usize) -> EarlyIndex {
+        EarlyIndex(Mutex::new((tablets <= EARLY_TABLETS).then(Default::default)))
+    }
+
+    pub(crate) fn add(&self, part: usize, tablet: &TabletRecord) {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((index, bytes)) = kept.as_mut() else { return };
+        let record = tablet.encode_to_vec();
+        *bytes += record.len();
+        index.tablets.insert(tablet.tablet_id, Entry { part, record });
+        kept.take_if(|(_, bytes)| *bytes > EARLY_RECORD_BYTES);
+    }
+
+    pub(crate) fn finish(&self) -> Option<Index> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take().map(|(index, _)| index)
+    }
+}
+
+/// The indexes that statements have left for the newest jobs.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyIndexes(Mutex<BTreeMap<JobId, Arc<Index>>>);
+
+impl EarlyIndexes {
+    pub(crate) fn offer(&self, job: JobId, index: Arc<Index>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(job, index);
+        if all.len() > EARLY_INDEXES {
+            all.pop_first();
+        }
+    }
+
+    pub(crate) fn take(&self, job: JobId) -> Option<Arc<Index>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&job)
+    }
+}
+
 /// A lazily read cache of one restore job's manifest `Index`.
 #[derive(Debug, Default)]
 pub(crate) struct ManifestIndexes(Mutex<Arc<OnceCell<Arc<Index>>>>);
@@ -47,6 +97,11 @@ impl ManifestIndexes {
     fn cell(&self) -> Arc<OnceCell<Arc<Index>>> {
         // Poisoning is harmless: nothing panics under the lock.
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn adopt(&self, index: Arc<Index>) {
+        // This fails only if another download has begun to read the index.
+        let _ = self.cell().set(index);
     }
 
     pub(crate) fn forget(&self) {
@@ -170,6 +225,25 @@ mod tests {
         assert_eq!(has_records(&work), [false, true, true, false]);
         assert_eq!(work.manifests, ["m0", "m2"]);
         assert!(index.fill_task(&names, &mut task(&[9])).unwrap_err().message().contains("tablet 9"));
+    }
+
+    #[test]
+    fn a_statement_keeps_only_small_indexes_for_its_newest_jobs() {
+        let kept = |tablets: usize, pack: String| {
+            let (early, mut record) = (EarlyIndex::new(tablets), TabletRecord { tablet_id: 7, ..Default::default() });
+            record.rowsets.push(Default::default());
+            record.rowsets[0].files.push(Default::default());
+            record.rowsets[0].files[0].name = pack;
+            early.add(1, &record);
+            early.finish().map(Arc::new)
+        };
+        assert!(kept(EARLY_TABLETS + 1, String::new()).is_none() && kept(1, "x".repeat(EARLY_RECORD_BYTES)).is_none());
+        let all = EarlyIndexes::default();
+        (0..=EARLY_INDEXES as u64).for_each(|job| all.offer(JobId(job), kept(1, String::new()).unwrap()));
+        let mut work = task(&[7]);
+        all.take(JobId(1)).unwrap().fill_task(&["m0", "m1"].map(str::to_owned), &mut work).unwrap();
+        assert_eq!((has_records(&work), &work.manifests[..]), (vec![true], &["m1".to_owned()][..]));
+        assert!(all.take(JobId(0)).is_none() && all.take(JobId(1)).is_none());
     }
 
     /// A repository whose snapshot has `parts` manifest parts; part N lists tablet N.

@@ -50,6 +50,9 @@ impl Downloads {
         let open = runner.open(task.key, record.repository);
         let (snapshot, known) =
             (SnapshotId::new(&work.label, &work.timestamp)?, runner.context.state_of(record.repository));
+        if let Some(early) = runner.context.shared.early_indexes.take(job) {
+            self.contents.adopt(early);
+        }
         let index = self.contents.index(record, &snapshot, open, &known.manifest_readers).await?;
         // Drop the index on failure, so that the retry rereads a part that seemed damaged.
         index.fill_task(&record.manifests, &mut work).inspect_err(|_| self.contents.forget())?;

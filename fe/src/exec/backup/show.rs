@@ -140,7 +140,10 @@ fn row(context: &Context, state: &State, job: &BackupJob) -> Vec<Option<String>>
         Some(job.new_bytes().to_string()),
         Some(job.reused_bytes().to_string()),
         Some(state.job_activity(JobRef::Backup(job)).name().to_owned()),
-        Some(cause(&state.summarize(JobRef::Backup(job)))),
+        Some(match cause(&state.summarize(JobRef::Backup(job))) {
+            none if none.is_empty() && running => context.jobs.held_back(job.id).unwrap_or_default(),
+            cause => cause,
+        }),
     ]
 }
 

@@ -1,29 +1,28 @@
 //! Services that reject `If-None-Match` or require `Content-MD5`.
 
 use super::*;
-use coffer_store::digest::{self, DigestKinds};
 
 const NEW: PutOptions = PutOptions { create_new: true, length_hint: None };
 const CONDITION: &str = "if-none-match: *";
-const MD5_ON_DEMAND: [(&str, &str); 1] = [("s3.content_md5", "false")];
+pub(super) const MD5_ON_DEMAND: [(&str, &str); 1] = [("s3.content_md5", "false")];
 /// The header with the MD5 of "abc" from RFC 1321, in base64. Lowercase, as the mock server records requests.
-const MD5: &str = "content-md5: kafqmdzst7dwlj99kof/cg==";
+pub(super) const MD5: &str = "content-md5: kafqmdzst7dwlj99kof/cg==";
 
 fn absent() -> String {
     answer("404 Not Found", "", "")
 }
 
-fn stored() -> String {
+pub(super) fn stored() -> String {
     answer("200 OK", "etag: \"e\"\r\n", "")
 }
 
-fn md5_required() -> String {
+pub(super) fn md5_required() -> String {
     let body = "<Error><Code>InvalidRequest</Code><Message>Object Lock needs Content-MD5</Message></Error>";
     answer("400 Bad Request", "", body)
 }
 
 /// The indexes of the recorded requests that contain `header`.
-fn with_header(requests: &Requests, header: &str) -> Vec<usize> {
+pub(super) fn with_header(requests: &Requests, header: &str) -> Vec<usize> {
     let requests = requests.lock().unwrap_or_else(PoisonError::into_inner);
     (0..requests.len()).filter(|at| requests[*at].contains(header)).collect()
 }
@@ -92,56 +91,5 @@ async fn metadata_does_not_get_the_storage_class() -> Result<()> {
     store.put("pack", from_bytes("abc"), PutOptions::default()).await?;
     store.put_metadata("lease", from_bytes("abc"), PutOptions::default()).await?;
     assert_eq!(with_header(&requests, "x-amz-storage-class"), [0]);
-    Ok(())
-}
-
-async fn put_unbuffered(store: &dyn Store, kinds: DigestKinds) -> Result<()> {
-    let digests = digest::compute(kinds, 3, from_bytes("abc")).await?;
-    store.put_unbuffered("a", from_bytes("abc"), digests, NEW).await.map(drop)
-}
-
-#[tokio::test]
-async fn an_unbuffered_put_carries_the_headers_of_a_buffered_one() -> Result<()> {
-    let sha256 = "x-amz-content-sha256: ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
-    for (property, header) in [
-        (("s3.content_md5", "false"), sha256),
-        (("s3.content_md5", "true"), MD5),
-        (("s3.checksums", "always"), "x-amz-checksum-crc32: nsrbwg=="),
-        (("s3.storage_class", "STANDARD_IA"), "x-amz-storage-class: standard_ia"),
-        (("s3.server_side_encryption", "AES256"), "x-amz-server-side-encryption: aes256"),
-    ] {
-        let (store, requests) = scripted_with(vec![absent(), stored(), absent(), stored()], &[property]).await?;
-        store.put("a", from_bytes("abc"), NEW).await?;
-        put_unbuffered(&*store, store.required_digests().await?.unwrap()).await?;
-        for text in [header, CONDITION, "content-length: 3\r\n", "\r\n\r\nabc"] {
-            assert_eq!(with_header(&requests, text), [1, 3], "{text}");
-        }
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn after_a_rejection_puts_are_buffered_until_the_headers_have_changed() -> Result<()> {
-    let script = vec![absent(), md5_required(), absent(), md5_required(), stored(), absent(), stored()];
-    let (store, requests) = scripted_with(script, &MD5_ON_DEMAND).await?;
-    let without_md5 = store.required_digests().await?.unwrap();
-    assert_eq!(put_unbuffered(&*store, without_md5).await.unwrap_err().kind(), ErrorKind::Unavailable);
-    assert_eq!(store.required_digests().await?, None);
-    store.put("a", from_bytes("abc"), NEW).await?;
-    assert!(store.required_digests().await?.unwrap().md5);
-    // A put with outdated digests is buffered.
-    put_unbuffered(&*store, without_md5).await?;
-    assert_eq!(with_header(&requests, MD5), [4, 6]);
-    Ok(())
-}
-
-#[tokio::test]
-async fn puts_are_buffered_under_an_upload_limit() -> Result<()> {
-    let limit = Arc::new(coffer_store::rate::Pair::default());
-    let store = coffer_store::Limited::new(scripted(Vec::new()).await?.0, [Arc::clone(&limit)]);
-    limit.set(0, 1);
-    assert!(store.required_digests().await?.is_some());
-    limit.set(1, 0);
-    assert!(store.required_digests().await?.is_none());
     Ok(())
 }

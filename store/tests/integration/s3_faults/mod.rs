@@ -4,6 +4,7 @@ mod dialects;
 mod environment;
 mod gateways;
 mod listings;
+mod unbuffered;
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, ErrorKind, Result};

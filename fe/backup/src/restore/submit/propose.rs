@@ -53,7 +53,7 @@ pub(crate) async fn record(context: &Context, loaded: Loaded<'_>) -> Result<Reco
     if loaded.request.options.timestamp.is_empty() {
         done.info = format!("Restoring snapshot {snapshot} UTC");
     }
-    let is_recovery = loaded.request.is_recovery;
+    let (is_recovery, index) = (loaded.request.is_recovery, loaded.index.clone());
     let mut prepared = loaded.plan(context)?;
     if let Some(create) = prepared.new_database.take() {
         prepared.check()?;
@@ -82,6 +82,9 @@ pub(crate) async fn record(context: &Context, loaded: Loaded<'_>) -> Result<Reco
     done.warnings.clone_from(&prepared.new.warnings);
     let created = context.meta.propose(prepare::command(prepared.new, prepared.pass)).await?;
     let job = if let Outcome::Created(job) = created { Some(JobId(job)) } else { None };
+    if let Some((job, index)) = job.zip(index) {
+        context.shared.early_indexes.offer(job, index);
+    }
     Ok(Recorded { job, open: prepared.open, snapshot, done })
 }
 

@@ -17,11 +17,14 @@ use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
 use coffer_proto::ids::DbId;
 use coffer_repo::Listed;
 use coffer_repo::SnapshotId;
+use coffer_repo::SnapshotInfo;
 use coffer_repo::archive::Located;
 use coffer_repo::points::DatabasePoints;
 use coffer_repo::view::Scope;
 use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, join, pending, ready};
 use std::collections::HashSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 /// A RESTORE whose names are resolved.
@@ -31,8 +34,10 @@ pub struct RestoreRequest<'a> {
     /// The open repository, if choosing the snapshot already opened it.
     pub(super) open: Option<coffer_repo::Repository>,
     pub(super) snapshot: SnapshotId,
-    /// The snapshot's entry in a listing that the statement has already made. Without it, the label is listed again.
-    pub(super) listed: Option<Listed>,
+    /// A listing with the snapshot that the statement has already made or begun. Without it, the label is listed again.
+    pub(super) listed: Option<Summaries>,
+    /// The snapshot's info, if the statement has already read it.
+    pub(super) info: Option<Box<SnapshotInfo>>,
     /// The later state to which the archive brings the snapshot.
     pub(super) archived: Option<Archived>,
     /// The database that the snapshot must have been taken from, if the statement names one.
@@ -48,6 +53,14 @@ pub struct RestoreRequest<'a> {
     pub(super) is_recovery: bool,
     /// Whether the statement asks for a time, and the chosen point has the whole database.
     pub(super) is_whole_past: bool,
+}
+
+/// Some snapshots with their health. Listing them takes several round trips, so it runs beside the other reads.
+pub(super) type Summaries = Shared<BoxFuture<'static, Result<Vec<Listed>>>>;
+
+pub(super) fn summaries(open: &coffer_repo::Repository, label: &str) -> Summaries {
+    let (open, labels) = (open.clone(), vec![label.to_owned()]);
+    async move { within("the repository", open.summaries(labels).boxed()).await }.boxed().shared()
 }
 
 /// A state in the archive, with what is needed to report a gap if its snapshot proves unreadable.
@@ -84,6 +97,7 @@ impl<'a> RestoreRequest<'a> {
             source: None,
             target: existing.map_or_else(|| Target::Missing(database.to_owned()), Target::Existing),
             listed: None,
+            info: None,
             tablets: None,
             objects,
             properties,
@@ -100,7 +114,7 @@ impl<'a> RestoreRequest<'a> {
     }
 
     pub(crate) fn for_recovery(self, listing: &Listing, found: Found) -> RestoreRequest<'a> {
-        let listed = listing.snapshot(&self.snapshot).cloned();
+        let listed = listing.snapshot(&self.snapshot).map(|one| ready(Ok(vec![one.clone()])).boxed().shared());
         RestoreRequest {
             listed,
             archived: Archived::of(listing, found.points, found.archived),
@@ -138,15 +152,24 @@ pub async fn by_label<'a>(
         Some(name) => target(state, name, label),
         None => target_if_idle(state, state.database_or_current(None, current)?.id, label),
     })?;
-    let (open, snapshot) = if options.timestamp.is_empty() {
+    let (open, snapshot, listed, info) = if options.timestamp.is_empty() {
         let listing = async {
             let open = context.open(&repository).await?;
-            open.snapshots_of(label).await.map(|found| (open, found))
+            let listed = summaries(&open, label);
+            // If the info cannot be read now, `load` tries again and explains the error.
+            let (found, info) = tokio::select! {
+                biased;
+                read = join(open.snapshots_of(label).boxed(), open.read_sole_info(label).boxed()) => read,
+                never = listed.clone().then(|_| pending::<Infallible>()) => match never {},
+            };
+            Ok((found?, info.ok().flatten(), listed, open))
         };
-        let (open, found) = within("the repository", listing).await?;
-        (Some(open), choose::only(&found, label, &repository.name)?)
+        let (found, info, listed, open) = within("the repository", listing).await?;
+        let snapshot = choose::only(&found, label, &repository.name)?;
+        let info = info.filter(|info| info.timestamp == snapshot.timestamp()).map(Box::new);
+        (Some(open), snapshot, Some(listed), info)
     } else {
-        (None, SnapshotId::new(label, &options.timestamp).map_err(|error| no_info(label, &error))?)
+        (None, SnapshotId::new(label, &options.timestamp).map_err(|error| no_info(label, &error))?, None, None)
     };
     Ok(RestoreRequest {
         repository,
@@ -155,7 +178,8 @@ pub async fn by_label<'a>(
         archived: None,
         source: statement.source.as_deref(),
         target,
-        listed: None,
+        listed,
+        info,
         tablets: None,
         objects: &statement.objects,
         properties: &statement.properties,
@@ -211,6 +235,7 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         archived: Archived::of(listing, found.points, found.archived),
         target,
         listed: None,
+        info: None,
         tablets: None,
         objects: &statement.objects,
         properties: &statement.properties,

@@ -4,12 +4,14 @@
 //! totals are known. Those suffice to estimate progress, but table sizes vary too much to reject a restore on them.
 
 use super::select::Selected;
+use crate::restore::manifest_index::{EarlyIndex, Index};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1::Disk;
+use coffer_repo::ManifestRef;
 use coffer_repo::archive::TabletReader;
 use coffer_repo::verdict::is_damage;
 use coffer_repo::{Repository, SnapshotId, SnapshotInfo, TabletRecord, Totals};
@@ -66,11 +68,21 @@ pub async fn list(
     wanted: &[Selected],
     timeout: Duration,
 ) -> Result<Option<Listing>> {
+    Ok(list_and_index(open, info, wanted, timeout).await?.0)
+}
+
+/// Like [`list`], and also returns the records if they are few.
+pub(super) async fn list_and_index(
+    open: &Repository,
+    info: &SnapshotInfo,
+    wanted: &[Selected],
+    timeout: Duration,
+) -> Result<(Option<Listing>, Option<Index>)> {
     let partitions = wanted.iter().filter(|one| !one.without_rows).flat_map(|one| &one.table.partitions);
     let with_rows = partitions.filter(|partition| partition.visible_version > FIRST_VERSION);
     let tablets: HashSet<u64> = with_rows.flat_map(|partition| &partition.tablets).copied().collect();
     if tablets.is_empty() {
-        return Ok(Some(Listing::new()));
+        return Ok((Some(Listing::new()), None));
     }
     let timeout =
         timeout.saturating_add(Duration::from_micros(info.totals.files.saturating_mul(MICROSECONDS_PER_FILE)));
@@ -78,31 +90,44 @@ pub async fn list(
     match coffer_stdx::retry::within(timeout, late, read_parts(open, info, &tablets)).await {
         Err(error) if !is_damage(&error) => {
             tracing::warn!(label = info.label, %error, "the sizes of a snapshot are not known");
-            Ok(None)
+            Ok((None, None))
         }
-        read => read.map(Some),
+        read => read.map(|(listing, index)| (Some(listing), index)),
     }
 }
 
-async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u64>) -> Result<Listing> {
-    let snapshot = SnapshotId::new(&info.label, &info.timestamp)?;
-    let (mut listing, mut damage) = (Listing::new(), None);
-    for some in info.manifests.chunks(READS) {
+async fn read_parts(
+    open: &Repository,
+    info: &SnapshotInfo,
+    tablets: &HashSet<u64>,
+) -> Result<(Listing, Option<Index>)> {
+    let snapshot = &SnapshotId::new(&info.label, &info.timestamp)?;
+    let (mut listing, mut damage, early) = (Listing::new(), None, &EarlyIndex::new(tablets.len()));
+    for some in Vec::from_iter(info.manifests.iter().enumerate()).chunks(READS) {
         if listing.iter().map(Vec::len).sum::<usize>() >= tablets.len() {
             break;
         }
-        for part in join_all(some.iter().map(|part| read_some(open, &snapshot, &part.name, tablets))).await {
+        let read = |&(at, part): &(usize, &ManifestRef)| {
+            let name = part.name.clone();
+            async move { sizes_in(open.tablets(snapshot, &name).await?.only(tablets), |record| early.add(at, record)).await }
+        };
+        for part in join_all(some.iter().map(read)).await {
             match part {
                 Err(error) if is_damage(&error) => damage = Some(error),
                 part => listing.push(part?),
             }
         }
     }
-    damage.filter(|_| by_tablet(&listing).len() < tablets.len()).map_or(Ok(listing), Err)
+    match damage {
+        Some(damage) if by_tablet(&listing).len() < tablets.len() => Err(damage),
+        // The records of a damaged part cannot be trusted.
+        Some(_) => Ok((listing, None)),
+        None => Ok((listing, early.finish())),
+    }
 }
 
 pub(crate) async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Result<Vec<(u64, Size)>> {
-    sizes_in(open.tablets(snapshot, name).await?).await
+    sizes_in(open.tablets(snapshot, name).await?, |_| {}).await
 }
 
 /// Like [`read_part`], for some tablets.
@@ -112,12 +137,13 @@ pub(crate) async fn read_some(
     name: &str,
     tablets: &HashSet<u64>,
 ) -> Result<Vec<(u64, Size)>> {
-    sizes_in(open.tablets(snapshot, name).await?.only(tablets)).await
+    sizes_in(open.tablets(snapshot, name).await?.only(tablets), |_| {}).await
 }
 
-async fn sizes_in(mut part: TabletReader<'_>) -> Result<Vec<(u64, Size)>> {
+async fn sizes_in(mut part: TabletReader<'_>, visit: impl Fn(&TabletRecord)) -> Result<Vec<(u64, Size)>> {
     let mut found = Vec::new();
     while let Some(tablet) = part.next().await? {
+        visit(&tablet);
         found.push((tablet.tablet_id, Size::of(&tablet)));
     }
     Ok(found)
