@@ -118,7 +118,7 @@ def kill_during_load(world):
 
     def crash():
         cluster.kill(node)
-        cluster.spawn(node)
+        cluster.launch(node)
 
     # The delay only varies the moment; every outcome is valid.
     timer = threading.Timer(world.random.uniform(0, 0.05), crash)

@@ -51,7 +51,8 @@ def start(kind: str, directory: Path, tls: bool = False) -> Iterator[list[str]]:
         yield [f"--location=file://{directory}"]
     else:
         script(kind, "install")
-        variant = ["simple", "--heap", "1g"] if kind == "hdfs" else []
+        # Coffer asks the DataNode to sync every block. This makes it do so for the other tools too.
+        variant = ["simple", "--heap", "1g", "--set", "dfs.datanode.synconclose=true"] if kind == "hdfs" else []
         script(kind, "up", *variant, "--dir", directory, "--for", str(os.getpid()))
         try:
             yield options(kind, directory, tls)

@@ -10,10 +10,12 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
+from launcher import HOST
+
 from . import bill, failover, large, meter, report
 from .bill import Requests, Work
-from .cluster import HOST, Cluster, Site, require, timed
-from .console import Browser
+from .browser import Browser
+from .cluster import Cluster, Site, require, timed
 from .history.generate import CHECKS, generate, seed
 from .history.shape import (
     DAY_END_AGE,
@@ -84,7 +86,7 @@ class Measurement:
             for action in chosen:
                 action()
             self.cluster.wait_for_archive()
-            self.cluster.kill()
+            self.cluster.kill_all()
         for name, restore in (("restore-one", self.restore_one), ("restore-all", self.restore_all)):
             for repository in self.args.sources if name in phases else ():
                 with self.storage.cluster(health_check=True) as cluster:

@@ -6,10 +6,8 @@ import http.client
 import itertools
 import json
 import re
-import secrets
 import shutil
 import socket
-import subprocess
 import sys
 import tempfile
 import threading
@@ -19,10 +17,8 @@ from pathlib import Path
 from typing import Any
 
 import pymysql  # type: ignore[import-untyped, unused-ignore]
+from launcher import HOST, Launcher, Setting
 
-from .command import Setting
-
-HOST = "127.0.0.1"
 # Below the ports of the tests and of outgoing connections.
 PORTS = range(15_000, 20_000)
 TIMEOUT_S = 300
@@ -45,27 +41,22 @@ def timed(action: Callable[[], object]) -> float:
     return time.monotonic() - begun
 
 
-class Cluster:
+class Cluster(Launcher):
     """One frontend with backends and at most one broker. Each thread has its own SQL session."""
 
     def __init__(self, programs: Path, root: Path, repository: Path, port: Callable[[], int], timeout_s: int) -> None:
-        self.programs, self.root, self.repository, self.port = programs, root, repository, port
-        self.mysql, self.timeout_s = port(), timeout_s
-        self.http: dict[str, int] = {}
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        super().__init__(programs, root, root, repository.parent, port)
+        self.repository, self.mysql, self.timeout_s = repository, port(), timeout_s
         self.sessions: dict[int, Any] = {}
         self.peaks_mib: list[tuple[str, float]] = []
         self.phase = self.first_frontend = ""
         # The number of statements so far that do more than read.
         self.changes = 0
-        self.settings: list[Setting] = []
 
     def start(self, backends: int, broker: bool, health_check: bool) -> None:
-        (self.root / "secret").touch(mode=0o600)
-        (self.root / "secret").write_text(secrets.token_hex(24))
         # A long interval keeps the periodic health check out of the counted requests.
         self.first_frontend = self.spawn_frontend("fe", self.mysql, **({} if health_check else {"repository_check_s": 86_400}))
-        nodes = [f'BACKEND "{self.spawn(f"be-{n}", data_dirs=[self.root / f"be-{n}"])}"' for n in range(backends)]
+        nodes = [f'BACKEND "{self.spawn(f"be-{n}")}"' for n in range(backends)]
         nodes += [f'BROKER counter "{self.spawn("broker", metrics_public=True)}"'] if broker else []
         self.wait_for("the frontend", self.is_alive)
         for node in nodes:
@@ -73,14 +64,7 @@ class Cluster:
         self.wait_for("all nodes", self.is_alive)
 
     def spawn_frontend(self, node: str, mysql: int, **options: object) -> str:
-        return self.spawn(
-            node,
-            mysql_listen=f"{HOST}:{mysql}",
-            meta_dir=self.root / node,
-            metadata_key_file=self.root / "metadata.key",
-            storage_high_watermark_usage_percent=100,
-            **options,
-        )
+        return self.spawn(node, mysql_listen=f"{HOST}:{mysql}", **options)
 
     def attach(self, name: str = "safe") -> None:
         access = "BROKER counter" if "broker" in self.processes else "LOCAL"
@@ -88,30 +72,14 @@ class Cluster:
 
     def spawn(self, node: str, **options: object) -> str:
         """Starts a process, and returns its gRPC address."""
-        address, self.http[node], config = f"{HOST}:{self.port()}", self.port(), self.root / f"{node}.toml"
-        options |= {
-            "listen" if node == "broker" else "grpc_listen": address,
-            "http_listen": f"{HOST}:{self.http[node]}",
-            "cluster_secret_file": self.root / "secret",
-            "local_roots": [self.repository.parent],
-        }
-        values = {key: json.dumps(value, default=str) for key, value in options.items()}
-        values |= {key: value for program, key, value in self.settings if program == node.split("-")[0]}
-        config.write_text("".join(f"{key} = {value}\n" for key, value in values.items()))
-        (self.root / node).mkdir()
+        address = self.configure(node, **options)
         self.launch(node)
         return address
 
-    def launch(self, node: str) -> None:
-        config = self.root / f"{node}.toml"
-        with (self.root / f"{node}.log").open("a") as log:
-            command = [str(self.programs.resolve() / f"coffer-{node.split('-')[0]}"), "--config", str(config)]
-            self.processes[node] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
     def restart(self) -> None:
         """Replaces every process, so that none holds memory from earlier work."""
-        self.kill()
-        for node in self.processes:
+        self.kill_all()
+        for node in self.addresses:
             self.launch(node)
         self.wait_for("all nodes", self.is_alive)
 
@@ -125,8 +93,7 @@ class Cluster:
     def wait_for(self, what: str, is_done: Callable[[], object]) -> None:
         begun = time.monotonic()
         while not is_done():
-            for node, process in self.processes.items():
-                require(process.poll() is None, f"{node} exited with status {process.returncode}")
+            require(not (exited := self.exited()), "; ".join(exited))
             waited = time.monotonic() - begun
             require(waited < self.timeout_s, f"timed out after {self.timeout_s} s waiting for {what}")
             time.sleep(max(POLL_INTERVAL_S, waited * POLL_SHARE))
@@ -215,15 +182,10 @@ class Cluster:
             self.note_memory(process.pid)
         self.phase = f" ({phase})"
 
-    def kill(self) -> None:
-        """kill -9 of every process."""
-        running = [process for process in self.processes.values() if process.poll() is None]
-        for process in running:
+    def kill_all(self) -> None:
+        for process in self.processes.values():
             self.note_memory(process.pid)
-        for process in running:
-            process.kill()
-        for process in running:
-            process.wait()
+        self.kill(*self.processes)
 
 
 class Site:
@@ -266,7 +228,7 @@ class Site:
                 print(f"the end of {log.name}:", *log.read_text().splitlines()[-LOG_LINES:], sep="\n", file=sys.stderr)
             raise
         finally:
-            cluster.kill()
+            cluster.kill_all()
             shutil.rmtree(cluster.root)
             with self.lock:
                 for program, mib in cluster.peaks_mib:

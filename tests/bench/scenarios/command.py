@@ -12,11 +12,11 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from launcher import Setting
+
 from . import report
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/coffer-target"))
-# A program, a key of its configuration file, and a value in TOML.
-Setting = tuple[str, str, str]
 
 
 def positive(text: str) -> int:

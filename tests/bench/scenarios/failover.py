@@ -17,6 +17,4 @@ def add_followers(cluster: Cluster) -> None:
 
 
 def kill_leader(cluster: Cluster) -> None:
-    leader = cluster.processes.pop("fe")
-    leader.kill()
-    leader.wait()
+    cluster.kill("fe")

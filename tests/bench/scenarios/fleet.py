@@ -28,14 +28,6 @@ class Fleet:
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(lambda table: table.load(ROWS_PER_LOAD), self.tables))
 
-    def start_schedule(self, keep_last: int) -> None:
-        """Returns when every database has its first snapshot and an archive."""
-        self.cluster.sql(
-            "CREATE BACKUP SCHEDULE always FOR ALL DATABASES TO safe EVERY 1 WEEK "
-            f'PROPERTIES ("continuous" = "{INTERVAL_S} SECOND", "keep_last" = "{keep_last}")'
-        )
-        self.cluster.wait_for_archive()
-
     def restore_all(self, cluster: Cluster, repository: str) -> None:
         """Returns when every job has finished."""
         plan = cluster.sql(f"RESTORE ALL DATABASES FROM {repository}")
@@ -55,8 +47,3 @@ class Fleet:
     def check(self, cluster: Cluster) -> None:
         for table in self.tables:
             table.check(cluster, table.expected())
-
-
-def restore(cluster: Cluster, database: str) -> None:
-    cluster.sql(f'RESTORE DATABASE {database} FROM safe PROPERTIES ("replication_num" = "1")')
-    cluster.wait_for_job(f"SHOW BRIEF RESTORE FROM {database}")

@@ -99,7 +99,7 @@ class Measurement:
         self.cluster.wait_for_archive()
         if "cutover" in phases:
             large_cutover.measure(self.storage, self.table, self.figures)
-        self.cluster.kill()
+        self.cluster.kill_all()
         for repository in self.args.sources if "restore-one" in phases else ():
             with self.storage.cluster() as cluster:
                 self.restore_one(cluster, repository)

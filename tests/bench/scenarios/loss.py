@@ -68,7 +68,7 @@ def lose(site: Site, interval_s: int, with_repository: bool) -> tuple[int, float
             time.sleep(random.uniform(1.6, 2.6) * interval_s)
             dying.set()
             lost_at = time.monotonic()
-            cluster.kill()
+            cluster.kill_all()
             # The commit in flight may have been archived without an acknowledgement.
             times = [begun, *writer.result(), lost_at]
         with site.cluster(repository, attach=not with_repository) as cluster:

@@ -1,18 +1,33 @@
 """Loss of a cluster together with its first repository, and the cost of copying the archive."""
 
 import argparse
+import re
 import time
+from collections import Counter
 from pathlib import Path
 
 from . import loss
-from .cluster import Site
-from .requests import describe, requests
+from .cluster import Cluster, Site
 from .table import MIB, ROW_BYTES, Table
 
 COMMITS = 30
 # The log stores the entries of the first run within this time.
 SETTLE_S = 35
 IDLE_S = 20
+
+
+def requests(cluster: Cluster) -> Counter[str]:
+    """The requests so far, by operation. Pings do not reach the storage."""
+    found: Counter[str] = Counter()
+    for labels, count in cluster.broker_metric("requests_total").items():
+        found[re.findall(r'operation="(\w+)"', labels)[0]] += count
+    del found["ping"]
+    return found
+
+
+def describe(counts: Counter[str]) -> str:
+    kinds = ", ".join(f"{count} {operation}" for operation, count in sorted(counts.items()))
+    return f"{counts.total()} ({kinds})" if counts else "0"
 
 
 def archive_bytes(repository: Path) -> int:

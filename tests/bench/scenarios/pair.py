@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .cluster import HOST, Cluster, Site, require
+from launcher import HOST
+
+from .cluster import Cluster, Site, require
 
 CONCEPTS = Path(__file__).parents[3] / "docs/concepts.md"
 

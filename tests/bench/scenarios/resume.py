@@ -89,8 +89,7 @@ def under_faults(cluster: Cluster, job: Job, size: int, rate: int) -> int:
         cluster.sql(job.statement)
         cluster.wait_for("half of the job's bytes", functools.partial(has_reached, halfway))
         moved += counted() if victim == "broker" else 0
-        cluster.processes[victim].kill()
-        cluster.processes[victim].wait()
+        cluster.kill(victim)
         cluster.launch(victim)
         cluster.wait_for("the timeout", lambda: has_ended(cluster, job))
         require((status := cluster.sql(job.show)[-1]["Status"]).startswith("[TIMEOUT"), f"the job ended with {status}")

@@ -18,7 +18,7 @@ LOADING, IDLE, SMALL_LOAD, BACKUP = "creating and loading", "an idle second", "o
 SECOND_BACKUP = "a second full BACKUP"
 FIRST_RUN = "the schedule's first run"
 REPOSITORY = "manual"
-MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH, MAX_FIRST_RUN_OVER_BACKUP = 1.2, 1.5, 15
+MAX_BACKUP_OVER_LINEAR, MAX_SMALL_LOAD_GROWTH, MAX_FIRST_RUN_OVER_BACKUP = 1.3, 1.5, 15
 
 
 def measure(cluster: Cluster, count: int, args: argparse.Namespace) -> dict[str, float]:

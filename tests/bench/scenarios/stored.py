@@ -24,10 +24,6 @@ def infos(bucket: Bucket) -> list[dict[str, Any]]:
     return sorted((info for info in found if info["database"]), key=lambda info: info["backup_time_ms"])
 
 
-def records(bucket: Bucket) -> list[Object]:
-    return [one for one in bucket.below(f"{ROOT}archive/") if RECORD.search(one.key)]
-
-
 def decode(record: Object) -> dict[str, Any]:
     """The JSON part of a record."""
     require(record.body.startswith(RECORD_MAGIC), f"{record.key} is no record")

@@ -26,7 +26,7 @@ def run(site: Site, args: argparse.Namespace) -> None:
         cluster.wait_for_archive()
         stored, lost = table.stored_bytes(), cluster.sql("SHOW TABLETS FROM shop.facts")[0]["TabletId"]
         cluster.sql("SET GLOBAL rebuild_lost_tablets = false")
-        cluster.kill()
+        cluster.kill_all()
         shutil.rmtree(cluster.root / f"be-0/data/{lost}")
         cluster.restart()
         cluster.wait_for("the loss", lambda: "LOST TABLETS" in cluster.sql('SHOW PROC "/protection"')[0]["Detail"])

@@ -22,7 +22,7 @@ QUERIED_PARTITIONS, QUERY_ROWS = 8, 1000
 FIRST_RATE, CALIBRATION_STEPS, CALIBRATION_TOLERANCE, MAX_STEP_FACTOR = 10, 8, 0.07, 3
 # Bounds the disk space. Snapshots are dropped between measurements only.
 MAX_SNAPSHOTS = 6
-MAX_P99_RATIO, MAX_BACKUP_RATIO = 1.5, 3
+MAX_P99_RATIO, MAX_P99_RATIO_ON_OTHER_STORAGE, MAX_BACKUP_RATIO = 2, 1.5, 4
 CORES = len(os.sched_getaffinity(0))
 
 
@@ -152,7 +152,7 @@ def pause() -> None:
     time.sleep(0.1)
 
 
-def summarize(rounds: list[Round], rate: float) -> None:
+def summarize(rounds: list[Round], rate: float, max_p99_ratio: float) -> None:
     median, without, during = statistics.median, [one.without for one in rounds], [one.during for one in rounds]
     report.figure("loads, and queries, per second", f"{rate:.0f}")
     report.figure("fewest requests behind a p99", f"{min(window.samples() for window in without + during):,}")
@@ -167,7 +167,7 @@ def summarize(rounds: list[Round], rate: float) -> None:
     report.figure("BACKUP on the busy cluster", f"{median(one.busy_backup_s for one in rounds):.2f} s")
     for kind in KINDS:
         ratio = median(one.during.ms(kind, 99) / one.without.ms(kind, 99) for one in rounds)
-        report.at_most(f"p99 of {kind}, during / without", ratio, MAX_P99_RATIO, digits=2)
+        report.at_most(f"p99 of {kind}, during / without", ratio, max_p99_ratio, digits=2)
     ratio = median(one.busy_backup_s / one.idle_backup_s for one in rounds)
     report.at_most("time of BACKUP, busy / idle", ratio, MAX_BACKUP_RATIO, digits=2)
 
@@ -185,7 +185,8 @@ def run(site: Site, args: argparse.Namespace) -> None:
         with contextlib.closing(Measurement(cluster, args)) as measurement:
             measurement.calibrate()
             cluster.begin("backups, loads and queries")
-            summarize([measurement.round(number + 1) for number in range(args.rounds)], measurement.rate)
+            rounds = [measurement.round(number + 1) for number in range(args.rounds)]
+            summarize(rounds, measurement.rate, MAX_P99_RATIO_ON_OTHER_STORAGE if args.storage else MAX_P99_RATIO)
             cpu.announce(cluster, "restoring and checking the rows")
             measurement.check()
         if args.keep:

@@ -63,7 +63,7 @@ def generate(storage: Meter, fleet: Fleet, shape: Shape) -> list[Database]:
 
 def generate_with(storage: Meter, cluster: Cluster, shape: Shape, describe: Callable[[Repositories, Seeds], list[One]]) -> list[One]:
     """Generates the past of the databases that `describe` returns. Leaves the cluster stopped."""
-    cluster.kill()
+    cluster.kill_all()
     # The collector would scan millions of objects again and again, and stall the server later.
     gc.disable()
     out, seeds = Repositories(storage.bucket, shape), Seeds()
