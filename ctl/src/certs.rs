@@ -122,7 +122,7 @@ fn named(name: &str) -> DistinguishedName {
 }
 
 fn set_validity(params: &mut CertificateParams, days: i64) -> Result<()> {
-    let today = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).date();
+    let today = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC).date();
     let at = |offset: i64| {
         let date = jiff::Span::new().try_days(offset).and_then(|span| today.checked_add(span));
         let date = date.map_err(|error| Error::invalid(format!("{days} days: {error}")))?;

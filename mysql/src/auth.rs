@@ -4,7 +4,7 @@
 //! server needs no cache for the SHA256 digest, so logins use fast authentication and never send the password. Digests
 //! are secret and are never printed.
 
-use rand::Rng;
+use rand::RngExt;
 use sha1::{Digest, Sha1};
 use sha2::Sha256;
 use std::fmt;

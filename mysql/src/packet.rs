@@ -201,7 +201,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// Queue the payload that `write` appends.
     pub(crate) fn put(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        let written: Result<(), std::convert::Infallible> = self.try_put(|out| {
+        let written: Result<(), !> = self.try_put(|out| {
             write(out);
             Ok(())
         });

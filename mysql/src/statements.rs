@@ -11,7 +11,6 @@ use crate::cursor::Cursor;
 use crate::error::{MALFORMED_PACKET, PARAMETER_TOO_LARGE, ServerError, TOO_MANY_STATEMENTS, UNKNOWN_STATEMENT};
 use crate::value::Value;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::mem::take;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -125,9 +124,9 @@ impl Statements {
     }
 
     /// Closes cursors that have been idle for `after`. Runs for as long as the future is polled.
-    pub(crate) async fn close_idle_cursors(&mut self, after: Duration) -> Infallible {
+    pub(crate) async fn close_idle_cursors(&mut self, after: Duration) -> ! {
         loop {
-            let Some((read, left)) = self.cursors().min() else { return std::future::pending().await };
+            let Some((read, left)) = self.cursors().min() else { std::future::pending().await };
             tokio::time::sleep_until(read + after).await;
             self.take_cursor(left);
         }

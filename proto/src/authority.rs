@@ -5,7 +5,6 @@ pub use crate::compat::in_authority::*;
 use crate::tls;
 use coffer_stdx::{Error, Result};
 use rustls::ClientConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -56,7 +55,7 @@ impl Authority {
 
     /// Like [`Authority::read`], with an optional client certificate and key, which gRPC ports require.
     pub fn with_client_certificate(file: &Path, own: Option<(&Path, &Path)>) -> Result<Authority> {
-        let (provider, roots) = (Arc::new(ring::default_provider()), Arc::new(tls::roots(file)?));
+        let (provider, roots) = (crate::crypto::provider(), Arc::new(tls::roots(file)?));
         let judge = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
         let judge = judge.map_err(|error| Error::invalid(format!("authority {}: {error}", file.display())))?;
         let config = ClientConfig::builder_with_provider(provider)

@@ -17,7 +17,6 @@ use futures::{Stream, StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use prost::Message;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use tonic::body::Body;
 use tonic::codegen::http::header::{CONTENT_TYPE, TE};
@@ -130,7 +129,7 @@ async fn call_with_metadata<Q: Carrier, A: Message + Default + 'static>(
     metadata: MetadataMap,
     messages: impl Stream<Item = Q> + Send + 'static,
 ) -> Result<Messages<A>, Status> {
-    let frames = messages.flat_map(|message| stream::iter(frames(message).map(Ok::<_, Infallible>)));
+    let frames = messages.flat_map(|message| stream::iter(frames(message).map(Ok::<_, !>)));
     let mut request = Request::new(Body::new(StreamBody::new(frames)));
     *request.method_mut() = Method::POST;
     *request.version_mut() = Version::HTTP_2;
@@ -173,7 +172,7 @@ pub fn answer<M: Carrier>(
             None => (vec![status_trailers(&Status::ok(""))], None),
         })
     });
-    let frames = frames.flat_map(|frames| stream::iter(frames.into_iter().map(Ok::<_, Infallible>)));
+    let frames = frames.flat_map(|frames| stream::iter(frames.into_iter().map(Ok::<_, !>)));
     let mut response = Response::new(Body::new(StreamBody::new(frames)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC);
     response
@@ -333,10 +332,10 @@ mod tests {
 
     impl Service<Request<Body>> for BulkService {
         type Response = Response<Body>;
-        type Error = Infallible;
-        type Future = BoxFuture<Response<Body>, Infallible>;
+        type Error = !;
+        type Future = BoxFuture<Response<Body>, !>;
 
-        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
             Poll::Ready(Ok(()))
         }
 
@@ -431,7 +430,7 @@ mod tests {
 
     /// Decodes a body that consists of `bytes` and has no trailers.
     async fn read(bytes: Vec<u8>, owes_status: bool) -> Result<Vec<ReadChunk>, Status> {
-        let frame = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from(bytes)))]);
+        let frame = stream::iter([Ok::<_, !>(Frame::data(Bytes::from(bytes)))]);
         Incoming::new(Body::new(StreamBody::new(frame)), owes_status).messages().try_collect().await
     }
 

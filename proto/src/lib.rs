@@ -8,6 +8,7 @@ pub mod authority;
 pub mod bulk;
 pub mod channel;
 mod compat;
+mod crypto;
 pub mod http;
 pub mod ids;
 pub mod links;

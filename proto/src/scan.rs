@@ -72,14 +72,11 @@ impl KeySketch {
 
     /// Parses the output of [`KeySketch::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<KeySketch> {
-        let words: Vec<u64> = bytes
-            .chunks_exact(WORD_BYTES)
-            .map(|word| word.iter().rfold(0, |all, byte| all << 8 | u64::from(*byte)))
-            .collect();
-        if words.is_empty() || !bytes.len().is_multiple_of(WORD_BYTES) {
+        let (words, rest) = bytes.as_chunks::<WORD_BYTES>();
+        if words.is_empty() || !rest.is_empty() {
             return Err(Error::invalid(format!("{} bytes are no sketch of keys", bytes.len())));
         }
-        Ok(KeySketch { words })
+        Ok(KeySketch { words: words.iter().copied().map(u64::from_le_bytes).collect() })
     }
 }
 

@@ -5,7 +5,7 @@
 //! all these files. A new certificate takes effect after a restart.
 
 use coffer_stdx::{Error, Result};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -109,7 +109,7 @@ fn read(config: &TlsConfig) -> Result<Tls> {
     }
     let certificates = certificates(&config.cert_file)?;
     let key = || key(&config.key_file);
-    let provider = Arc::new(ring::default_provider());
+    let provider = crate::crypto::provider();
     let wrong = |error: &dyn std::fmt::Display| {
         let file = config.cert_file.display();
         Error::invalid(format!("config tls: certificate {file} and its key: {error}"))

@@ -5,7 +5,7 @@
 
 use crate::error::{Error, Reason, Result};
 use crate::progress;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};

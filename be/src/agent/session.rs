@@ -11,7 +11,6 @@ use coffer_proto::status;
 use coffer_proto::v1::backend_message::Kind;
 use coffer_proto::v1::{self, leader_message};
 use coffer_stdx::{Error, Result};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -49,7 +48,7 @@ impl Session {
         self.to_leader.send(Ok(message)).await.map_err(|_| Error::unavailable("leading frontend: closed the stream"))
     }
 
-    async fn listen(&self, mut down: Streaming<v1::LeaderMessage>) -> Result<Infallible> {
+    async fn listen(&self, mut down: Streaming<v1::LeaderMessage>) -> Result<!> {
         loop {
             let message = down.message().await.map_err(|error| status::from_status(&error, "leading frontend"))?;
             let message = message.ok_or_else(|| Error::unavailable("leading frontend: closed the stream"))?;
@@ -70,7 +69,7 @@ impl Session {
         }
     }
 
-    async fn send_heartbeats(&self) -> Result<Infallible> {
+    async fn send_heartbeats(&self) -> Result<!> {
         let mut ticks = interval(self.heartbeat);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -82,7 +81,7 @@ impl Session {
         }
     }
 
-    async fn send_results(&self) -> Result<Infallible> {
+    async fn send_results(&self) -> Result<!> {
         let mut ticks = interval(PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -102,7 +101,7 @@ impl Session {
         }
     }
 
-    async fn report(&self) -> Result<Infallible> {
+    async fn report(&self) -> Result<!> {
         loop {
             let store = self.store.clone();
             let parts = blocking(move || Ok(report::tablets(&store))).await?;

@@ -16,7 +16,7 @@ use coffer_table::{Column, ColumnType, Model, Schema};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

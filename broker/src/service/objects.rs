@@ -15,7 +15,6 @@ use coffer_store::budget::Permit;
 use coffer_store::{ByteStream, ObjectInfo, PutOptions, azure, rechunk, s3};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
-use std::convert::Infallible;
 use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -32,10 +31,10 @@ impl NamedService for Objects {
 
 impl tonic::codegen::Service<Request<Body>> for Objects {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

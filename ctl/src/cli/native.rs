@@ -284,7 +284,9 @@ fn time_ms(text: &str) -> Result<u64, String> {
             .or_else(|_| jiff::civil::DateTime::strptime("%Y-%m-%d-%H-%M-%S-%f", text))
     };
     let local = |_| {
-        Ok::<_, jiff::Error>(as_listed().or_else(|_| text.parse())?.to_zoned(jiff::tz::TimeZone::system())?.timestamp())
+        Ok::<_, jiff::Error>(
+            as_listed().or_else(|_| text.parse())?.to_zoned_datetime(jiff::tz::TimeZone::system())?.timestamp(),
+        )
     };
     let time =
         text.parse::<jiff::Timestamp>().or_else(local).ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());

@@ -23,7 +23,7 @@ use coffer_store::{LocalAccess, PutOptions, Store, from_bytes, read_all};
 use futures::TryStreamExt;
 use md5::Digest;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

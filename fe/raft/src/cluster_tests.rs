@@ -19,7 +19,7 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, Raft, SnapshotPolicy};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -17,7 +17,7 @@ use coffer_proto::v1;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::{BasicNode, Raft, RaftMetrics, ServerState};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

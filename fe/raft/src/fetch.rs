@@ -15,7 +15,6 @@ use coffer_proto::{channel, v1};
 use coffer_stdx::shutdown::Shutdown;
 use futures::future::join_all;
 use futures::stream;
-use std::convert::Infallible;
 use tonic::{Request, Response, Status};
 
 /// Fetches whenever that is needed, until `shutdown`.
@@ -35,7 +34,7 @@ pub fn start(meta: Meta, shutdown: &Shutdown) {
 }
 
 /// Ends once that frontend has no message: it does not lead, or it can call this one again.
-async fn fetch_from(meta: &Meta, core: &Core, id: NodeId, address: &str) -> Result<Infallible> {
+async fn fetch_from(meta: &Meta, core: &Core, id: NodeId, address: &str) -> Result<!> {
     let (mut client, mut request) =
         (RaftMailboxClient::new(channel::connect(address)?), v1::FetchRaftMessage::default());
     request.peer = Some(core.peers.head(id));

@@ -5,7 +5,7 @@ use crate::types::{LogId, NodeId};
 use coffer_fe_meta::limits;
 use openraft::CommittedLeaderId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -214,7 +214,7 @@ fn a_leader_with_a_majority_is_stable_and_a_lost_one_is_replaced_by_a_reachable_
         let by_leader_only = rng.random_bool(0.5);
         world.links.retain(|(from, to)| !deaf.contains(to) || by_leader_only && *from != 1);
         world.run(&mut rng, Duration::from_secs(5));
-        world.frozen = Some(rng.random_range(2..=frontends)).filter(|_| deaf.len() < (frontends as usize - 1) / 2);
+        world.frozen = (deaf.len() < (frontends as usize - 1) / 2).then_some(rng.random_range(2..=frontends));
         world.run(&mut rng, Duration::from_secs(5));
         world.frozen = None;
         world.run(&mut rng, Duration::from_secs(5));

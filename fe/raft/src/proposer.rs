@@ -35,6 +35,7 @@ impl Proposer {
     }
 
     /// Proposes `command` and waits until it is durable and applied on this frontend.
+    #[expect(clippy::result_large_err, reason = "openraft's own error type")]
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Refusal> {
         let (answer, answered) = oneshot::channel();
         let stopped = || RaftError::Fatal(Fatal::Stopped);

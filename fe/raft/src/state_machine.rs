@@ -256,6 +256,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
+#[expect(clippy::result_large_err, reason = "openraft's own error type")]
 async fn current(store: &Arc<Store>) -> std::result::Result<Option<(SnapshotMeta, SnapshotFile)>, Stop> {
     let store = Arc::clone(store);
     let found = off_runtime(move || store.current()).await;

@@ -26,6 +26,7 @@ fn ends() -> Ends {
     let made = rcgen::generate_simple_self_signed(vec!["coffer".to_owned()]).unwrap();
     let certificate = made.cert.der().clone();
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    #[expect(deprecated, reason = "Coffer's TLS uses ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let server = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
     let server = server.with_no_client_auth().with_single_cert(vec![certificate.clone()], key).unwrap();

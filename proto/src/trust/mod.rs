@@ -20,7 +20,7 @@ const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
 
 /// Loads the trusted certificates. Blocking.
 pub fn client_config() -> Result<ClientConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::crypto::provider();
     let verifier = Verifier::new(rustls_native_certs::load_native_certs().certs)?;
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| Error::bug(format!("cannot set up TLS: {error}")))?;
@@ -86,7 +86,7 @@ impl Verifier {
     fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Verifier> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::crypto::provider();
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().map_err(|_| {
             Error::unavailable(
                 "cannot check the server's certificate: no trusted certificate was found; install the package \
@@ -110,7 +110,7 @@ fn has_common_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    rustls::crypto::ring::default_provider().signature_verification_algorithms
+    crate::crypto::provider().signature_verification_algorithms
 }
 
 impl ServerCertVerifier for Verifier {

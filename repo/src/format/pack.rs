@@ -135,7 +135,7 @@ pub fn parse_trailer(header: &[u8], trailer: &[u8], footer: &Footer, name: &str)
     }
     let mut next = HEADER_BYTES;
     let mut entries = Vec::with_capacity(footer.blobs as usize);
-    for entry in trailer.chunks_exact(ENTRY_BYTES as usize) {
+    for entry in trailer.as_chunks::<{ ENTRY_BYTES as usize }>().0 {
         let (offset, length) = (u64::from_le_bytes(array(entry, 32)), u64::from_le_bytes(array(entry, 40)));
         if offset != next {
             return Err(broken("blobs are not contiguous"));

@@ -56,7 +56,7 @@ mod tests {
     use crate::format::checksum::Checksum;
     use crate::format::layout::PackPrefix;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     fn blob(number: u64) -> BlobEntry {
         BlobEntry { checksum: Checksum::of(b""), offset: 16 + 10 * number, length: 10 }

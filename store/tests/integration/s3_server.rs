@@ -214,6 +214,7 @@ async fn a_self_signed_certificate_is_trusted_once_it_is_named() -> Result<()> {
     let (key, file) = (rcgen::KeyPair::generate().unwrap(), tempfile::NamedTempFile::new()?);
     let certificate = params.self_signed(&key).unwrap();
     std::fs::write(&file, certificate.pem())?;
+    #[expect(deprecated, reason = "Coffer's TLS uses ring")]
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = config.with_single_cert(vec![certificate.der().clone()], key.serialize_der().try_into().unwrap());

@@ -121,7 +121,7 @@ impl<'t> Reader<'t> {
             match byte {
                 b'\\' => match bytes.next() {
                     Some(b'\'') => json.push(b'\''),
-                    escaped => json.extend([b'\\'].into_iter().chain(escaped)),
+                    escaped => json.extend(std::iter::once(b'\\').chain(escaped)),
                 },
                 b'"' => json.extend(b"\\\""),
                 0..0x20 => json.extend(format!("\\u{byte:04x}").bytes()),

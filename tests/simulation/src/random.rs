@@ -1,8 +1,8 @@
 //! Seeded choices. Each part of the test has its own sequence, so that a change in one leaves the others' alone.
 
 use crate::lock;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::{StdRng, SysRng};
+use rand::{RngExt, SeedableRng};
 use std::sync::{LazyLock, Mutex};
 
 /// Latencies and the fate of storage requests.
@@ -14,7 +14,7 @@ pub(crate) struct Random(Mutex<StdRng>);
 impl Random {
     /// A sequence that starts from the process's random bytes, which `random.c` derives from the seed.
     pub(crate) fn new() -> Random {
-        Random(Mutex::new(StdRng::from_os_rng()))
+        Random(Mutex::new(StdRng::try_from_rng(&mut SysRng).expect("random.c never fails")))
     }
 
     /// Both ends are included.

@@ -514,8 +514,7 @@ fn tests_that_pages_name_exist() -> Outcome {
         let pieces: Vec<&str> = text.split('`').collect();
         // The text of the Rust file that the page named last, in which the following test names must appear.
         let mut code: Option<String> = None;
-        for pair in pieces.chunks_exact(2) {
-            let (between, quoted) = (pair[0], pair[1]);
+        for &[between, quoted] in pieces.as_chunks().0 {
             if !matches!(between.trim(), "" | ",") {
                 let last = between.split_whitespace().next_back().unwrap_or_default();
                 code = short.get(last.trim_matches(['(', '*'])).map(|path| read(path)).transpose()?;

@@ -3,7 +3,7 @@
 use super::*;
 use coffer_repo::PartitionSummary;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const DAY_MS: u64 = 86_400_000;
 /// Monday, 2 March 2026.

@@ -179,7 +179,7 @@ impl WriteBack<'_> {
             meter: self.meter.clone(),
         };
         let repo_info = native.repo_info.clone().filter(|_| !is_renamed).unwrap_or_else(|| {
-            json!({"name": name, "create_time": jiff::Zoned::now().strftime("%Y-%m-%d %H:%M:%S").to_string()})
+            json!({"name": name, "create_time": jiff::ZonedDateTime::now().strftime("%Y-%m-%d %H:%M:%S").to_string()})
                 .to_string()
                 .into()
         });

@@ -17,7 +17,6 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
-use std::convert::Infallible;
 use std::time::Duration;
 use tonic::Response;
 
@@ -98,14 +97,14 @@ pub(super) async fn upload(
 }
 
 /// Keeps asking whether the backend holds its uploads back.
-async fn watch_pace(runner: &JobContext, backend: BackendId, key: Key) -> Infallible {
+async fn watch_pace(runner: &JobContext, backend: BackendId, key: Key) -> ! {
     let context = &runner.context;
     let get = async |channel| PaceClient::new(channel).get(v1::GetPace::default()).await;
     loop {
         tokio::time::sleep(PACE_INTERVAL).await;
         match async { context.backends.call(&context.backend(backend)?, get).await }.await {
             // A backend of Coffer 0.4.0 lacks the service.
-            Err(error) if error.kind() == ErrorKind::NotSupported => return std::future::pending().await,
+            Err(error) if error.kind() == ErrorKind::NotSupported => std::future::pending().await,
             pace => {
                 context.shared.board.report_pace(runner.id, key, pace.map(Response::into_inner).unwrap_or_default())
             }

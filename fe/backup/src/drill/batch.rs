@@ -148,7 +148,7 @@ pub(super) fn objects(batch: &[Part<'_>]) -> Objects {
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     /// A table whose partitions have the ids 10, 20 and so on, and tablets of these sizes.
     fn snapshot(partitions: &[Vec<u64>]) -> (TableMeta, Sizes) {
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn consecutive_drills_restore_each_fitting_tablet_once_per_round() {
-        fn sizes(random: &mut impl Rng) -> Vec<u64> {
+        fn sizes(random: &mut impl RngExt) -> Vec<u64> {
             (0..random.random_range(1..9)).map(|_| random.random_range(0..10)).collect()
         }
         for seed in 0..500 {

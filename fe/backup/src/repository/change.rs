@@ -322,7 +322,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         if rekeys && !unlocks {
             warnings.extend(change_passphrase(&altered, &open, &credential).await?);
         }
-        lockable = Some(open).filter(|_| locks::may_lock(&altered));
+        lockable = locks::may_lock(&altered).then_some(open);
     }
     let sets_policy = properties.contains_key(LOCK_RETENTION)
         || properties.contains_key(LOCK_MODE) && altered.properties.contains_key(LOCK_RETENTION);

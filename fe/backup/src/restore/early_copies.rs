@@ -14,7 +14,6 @@ use coffer_proto::v1::task_result::Output;
 use coffer_stdx::Result;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -45,7 +44,7 @@ impl EarlyCopies {
         placement: &Placement,
         reader: u32,
         work: v1::DownloadTablets,
-    ) -> Infallible {
+    ) -> ! {
         let (began, backend) = (Instant::now(), placement.backend(reader));
         let mut open = BTreeSet::from_iter(work.tablets.iter().map(|tablet| tablet.tablet_id));
         open.retain(|tablet| placement.followers(reader, TabletId(*tablet)).next().is_some());

@@ -163,7 +163,7 @@ impl Reader<'_> {
         let mut entries = Vec::new();
         while let Some((tablet, record)) = reader.next_encoded().await? {
             let take = |room: usize| room.checked_sub(record.len());
-            let fits = self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+            let fits = self.room.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
             entries.push((tablet, Entry { part, record: if fits { record } else { Vec::new() } }));
         }
         Ok(entries)

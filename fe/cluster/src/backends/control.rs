@@ -216,7 +216,7 @@ impl Link {
     }
 
     /// Connects, registers, and relays messages until an error occurs.
-    async fn session(&mut self, registered: &mut bool) -> Result<std::convert::Infallible> {
+    async fn session(&mut self, registered: &mut bool) -> Result<!> {
         let term = self.common.borrow().term;
         self.admission.admit(&self.meta, self.id, &self.address, term).await?;
         let (down, receiver) = mpsc::channel(DOWN_MESSAGES);
@@ -291,7 +291,7 @@ impl Link {
         down: mpsc::Sender<v1::LeaderMessage>,
         mut up: Streaming<v1::BackendMessage>,
         term: u64,
-    ) -> Result<std::convert::Infallible> {
+    ) -> Result<!> {
         let (peer, silence) = (self.peer(), self.hub.config.heartbeat_timeout());
         let notify = self.hub.tasks.notify(self.id);
         let mut deadline = Instant::now() + silence;

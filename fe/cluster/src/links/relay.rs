@@ -6,7 +6,6 @@ use coffer_proto::channel::{Channels, connect_scans};
 use coffer_proto::status::{from_status, to_status};
 use coffer_stdx::{Error, Result};
 use futures::future::BoxFuture;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -55,10 +54,10 @@ impl NamedService for Relay {
 
 impl Service<Request<Body>> for Relay {
     type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+    type Error = !;
+    type Future = BoxFuture<'static, Result<Response<Body>, !>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

@@ -6,7 +6,6 @@ use coffer_proto::v1::WatchLinks;
 use coffer_proto::v1::links_client::LinksClient;
 use coffer_stdx::Result;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -54,7 +53,7 @@ impl Reports {
     }
 
     /// Keeps a node's entry current. On a `channel` that is open anyway, this costs nothing while no link changes.
-    pub(crate) async fn follow(&self, node: &str, channel: impl Fn() -> Result<Channel>) -> Infallible {
+    pub(crate) async fn follow(&self, node: &str, channel: impl Fn() -> Result<Channel>) -> ! {
         loop {
             // Attempts to connect would queue up in front of the channel's other calls.
             let _ = links::faults().wait_for(|faults| !faults.contains_key(node)).await;

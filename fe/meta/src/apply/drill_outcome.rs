@@ -110,7 +110,7 @@ pub(super) fn record(state: &mut State, job: &VerifyJob, drill: &Drill) {
         (Some(fault), _) => format!("{}: {}", fault.object, fault.problem),
         (None, Some(error)) if error.kind == ErrorKind::Cancelled.name() => {
             let failure = Failure::new(&format!("job {}: {}", job.id, error.message), at_ms);
-            record.cancelled = Some(failure).filter(|_| state.rules >= feature_version::CLAIMS);
+            record.cancelled = (state.rules >= feature_version::CLAIMS).then_some(failure);
             return;
         }
         (None, Some(error)) => error.message.clone(),

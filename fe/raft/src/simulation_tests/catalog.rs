@@ -5,7 +5,7 @@ use coffer_fe_meta::command::{Command, NewBackup, NewPartition, NewRepository, N
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TableId};
 use coffer_table::{Column, ColumnType, Schema};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use crate::image;
 use crate::log::{Batch, HEAD_BYTES, Head, Kind, LogContents, acknowledgement, head, numbered, read_head, scan};
 use crate::types::{Entry, LogId, SnapshotMeta, Vote};
 use coffer_fe_meta::state::State;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::path::Path;
 

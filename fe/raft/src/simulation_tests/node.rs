@@ -7,7 +7,7 @@ use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::state::State;
 use openraft::{CommittedLeaderId, EntryPayload};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 use std::path::Path;

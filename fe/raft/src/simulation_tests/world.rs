@@ -8,7 +8,7 @@ use coffer_fe_meta::command::Command;
 use coffer_fe_meta::state::State;
 use openraft::EntryPayload;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Steps with fault injection. `SETTLE` below bounds the fault-free steps in which the cluster must converge.

@@ -7,7 +7,7 @@ use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::sync::Arc;
 
 async fn survey(repository: &Repository, scope: &view::Scope) -> RecoveryPoints {
@@ -35,7 +35,7 @@ pub(super) async fn check_same_choices(world: &World, random: &mut SmallRng) {
     let repository = if random.random() { world.as_writer() } else { world.repository.clone() };
     let full = survey(&repository, &view::Scope::ALL).await;
     let moments = world.databases.iter().flat_map(|one| one.log.iter().chain(one.snapshots.values()));
-    let times = moments.flat_map(|one| [one.clock_ms - 1, one.clock_ms]).choose_multiple(random, 8);
+    let times = moments.flat_map(|one| [one.clock_ms - 1, one.clock_ms]).sample(random, 8);
     for at_ms in times.into_iter().chain([u64::MAX]) {
         let narrow = survey(&repository, &view::Scope::ALL.best_at(at_ms)).await;
         assert_eq!(choices(&repository, &narrow, at_ms).await, choices(&repository, &full, at_ms).await, "at {at_ms}");
@@ -60,7 +60,7 @@ async fn a_survey_for_one_time_chooses_like_a_full_one_whatever_is_damaged() {
         let mut objects = world.repository.list_small(world.repository.layout.root()).await.unwrap();
         objects.retain(|one| one.path.contains("/__ss_"));
         let records = world.databases[0].schedules[0].records.iter().map(|record| world.path(record));
-        for path in records.chain(objects.into_iter().map(|one| one.path)).choose_multiple(&mut random, 4) {
+        for path in records.chain(objects.into_iter().map(|one| one.path)).sample(&mut random, 4) {
             match random.random() {
                 true => world.repository.delete(path, false).await.unwrap(),
                 false => world.repository.put_small(&path, b"rot".to_vec()).await.unwrap(),

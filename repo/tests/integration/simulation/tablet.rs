@@ -62,5 +62,5 @@ impl Tablet {
 }
 
 pub(crate) fn decode(content: &[u8]) -> Vec<u64> {
-    content.chunks_exact(8).map(|row| u64::from_le_bytes(row.try_into().unwrap())).collect()
+    content.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect()
 }

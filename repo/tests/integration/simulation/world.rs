@@ -8,7 +8,7 @@ use coffer_repo::verdict::{DamageKind, Depth};
 use coffer_repo::{Lease, Remover, Repository, SnapshotId, SnapshotInfo, SnapshotStatus};
 use coffer_stdx::{Error, ErrorKind, Result};
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;

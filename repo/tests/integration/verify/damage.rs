@@ -4,7 +4,7 @@ use crate::verify::fixture::{Fixture, Objects, Replica, everything, run_job, sto
 use coffer_repo::verify::Report;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KINDS: [&str; 7] = ["__repo_info", "/keys/", "/packs/", ".4294967295.", "__manifest_", "__meta_", "__info_"];

@@ -16,7 +16,7 @@ use coffer_store::{PutOptions, Store, from_bytes, read_all};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;

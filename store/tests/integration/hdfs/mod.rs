@@ -353,6 +353,22 @@ async fn a_cancelled_put_leaves_no_temporary_file() -> Result<()> {
     store.delete("kept", false).await
 }
 
+/// The client library decides this, and its later releases leave blocks in the DataNode's page cache.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_put_makes_the_datanode_sync_each_block() -> Result<()> {
+    const BLOCKS: u64 = 2;
+    let Some(hdfs) = &Hdfs::shared("a_put_makes_the_datanode_sync_each_block")? else { return Ok(()) };
+    let syncs = || hdfs.tell("syncs").unwrap().trim().parse::<u64>().unwrap();
+    let store = store(hdfs, "/synced", &[("username", "root"), ("dfs.blocksize", "1m")])?;
+    let (before, begun) = (syncs(), Instant::now());
+    store.put("one", from_bytes(pattern((BLOCKS as usize) << 20)), ANY).await?;
+    while syncs() < before + BLOCKS {
+        assert!(begun.elapsed() < TIMEOUT, "the DataNode synced {} of {BLOCKS} blocks", syncs() - before);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_and_directories_follow_the_umask() -> Result<()> {
     let Some(hdfs) = &Hdfs::shared("files_and_directories_follow_the_umask")? else { return Ok(()) };

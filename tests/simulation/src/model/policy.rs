@@ -125,7 +125,7 @@ impl Schedule {
         let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(self.zone_hours));
         let period = |format: &str, ms: u64| {
             let time = jiff::Timestamp::from_millisecond(ms.cast_signed()).expect("a date");
-            time.to_zoned(zone.clone()).strftime(format).to_string()
+            time.to_zoned_datetime(zone.clone()).strftime(format).to_string()
         };
         let selects = |((_, format), count): (&(&str, Option<&str>), &u64)| match format {
             None => (later.len() as u64) < *count,

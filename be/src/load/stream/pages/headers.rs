@@ -36,7 +36,7 @@ impl Header {
     /// Stores an integer by its path of field ids. Fields 5, 7 and 8 describe a data, dictionary and version 2 data page.
     fn set(&mut self, path: &[u64], zigzag: u64) -> Result<()> {
         let value =
-            || Some(zigzag / 2).filter(|_| zigzag & 1 == 0 && zigzag >> 32 == 0).ok_or_else(|| invalid("page header"));
+            || (zigzag & 1 == 0 && zigzag >> 32 == 0).then_some(zigzag / 2).ok_or_else(|| invalid("page header"));
         match path {
             [1] => self.is_dictionary = value()? == 2,
             [2] => self.bytes = value()?,

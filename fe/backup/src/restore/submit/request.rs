@@ -24,7 +24,6 @@ use coffer_repo::view::Scope;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join, pending, ready};
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 /// A RESTORE whose names are resolved.
@@ -160,7 +159,7 @@ pub async fn by_label<'a>(
             let (found, info) = tokio::select! {
                 biased;
                 read = join(open.snapshots_of(label).boxed(), open.read_sole_info(label).boxed()) => read,
-                never = listed.clone().then(|_| pending::<Infallible>()) => match never {},
+                never = listed.clone().then(|_| pending::<!>()) => match never {},
             };
             Ok((found?, info.ok().flatten(), listed, open))
         };

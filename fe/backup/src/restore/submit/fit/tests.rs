@@ -6,7 +6,7 @@ use crate::restore::submit::sizes::{Size, shares};
 use coffer_fe_meta::fixtures::{database, table};
 use coffer_fe_schema::placement::Candidate;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 
 /// One table whose partitions have two buckets each. Backend N has `room[N]`.
