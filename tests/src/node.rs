@@ -136,7 +136,9 @@ pub fn program(name: &str) -> anyhow::Result<PathBuf> {
         Some(dir) => PathBuf::from(dir),
         None => {
             let own = std::env::current_exe()?;
-            own.parent().and_then(Path::parent).context("the test runs outside a target directory")?.to_owned()
+            // Cargo puts a test program somewhere below `PROFILE/build`.
+            let build = own.ancestors().find(|dir| dir.ends_with("build"));
+            build.and_then(Path::parent).context("the test runs outside a target directory")?.to_owned()
         }
     };
     let path = dir.join(name);
