@@ -4,7 +4,7 @@ import re
 from typing import NamedTuple
 
 import layout
-from tables import Row, Table
+from tables import Table
 
 
 class Headline(NamedTuple):
@@ -12,8 +12,8 @@ class Headline(NamedTuple):
     # For each figure, a pattern for the first cell of its row, and how to show the second.
     figures: dict[str, str]
 
-    def take(self, tables: list[Table]) -> list[Row]:
-        """Removes the figures from the tables. A row of the result has one cell, the figure as it is shown."""
+    def take(self, tables: list[Table]) -> list[str]:
+        """Removes the figures from the tables, and returns them as they are shown."""
         taken = []
         for pattern, shown in self.figures.items():
             rows = ((table, row) for table in tables for row in table.rows if re.fullmatch(pattern, row.cells[0]))
@@ -21,8 +21,7 @@ class Headline(NamedTuple):
                 table, row = found
                 table.rows.remove(row)
                 value = layout.ROUNDS.sub("", row.cells[1])
-                unit = "%" if row.target and "{}%" in shown else ""
-                taken.append(Row([shown.format(value) + layout.tie_of(row)], row.target + unit, row.is_missed))
+                taken.append(shown.format(value) + layout.tie_of(row))
         return taken
 
 
@@ -63,4 +62,3 @@ HEADLINES = {
 }
 # This row compares the sections s3 and s3-direct.
 BROKER_CPU = "CPU time of a RESTORE from S3 through a broker, against one without"
-MAX_BROKER_CPU = 1.25

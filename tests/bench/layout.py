@@ -39,7 +39,7 @@ def without_constant_size(table: Table) -> Table:
     """Moves a size that all rows share into the caption."""
     if table.header[1:2] != ["size"] or table.caption or len(table.rows) < 2 or len({row.cells[1] for row in table.rows}) > 1:
         return table
-    rows = [Row([row.cells[0], *row.cells[2:]], row.target, row.is_missed) for row in table.rows]
+    rows = [Row([row.cells[0], *row.cells[2:]], row.has_target) for row in table.rows]
     return Table([table.header[0], *table.header[2:]], rows, f"{table.rows[0].cells[1]}:")
 
 
@@ -57,7 +57,7 @@ def shorten(tables: list[Table]) -> list[Table]:
             row.cells = [ROUNDS.sub("", WARM_UP_TIMES.sub("", cell)) for cell in row.cells]
             row.cells = [median(cell) if name == "seconds" else cell for name, cell in zip(table.header, row.cells)]
             row.cells[1] += tie_of(row)
-        table.rows = [row for row in table.rows if row.shown_target() or not MINOR.fullmatch(row.cells[0])]
+        table.rows = [row for row in table.rows if row.has_target or not MINOR.fullmatch(row.cells[0])]
     short: list[Table] = []
     for table in (without_constant_size(table) for table in tables if table.rows):
         has_own_caption = table.caption.rstrip(":").lower() not in ("", table.rows[0].cells[0])

@@ -3,7 +3,6 @@
 import re
 from typing import NamedTuple
 
-from scenarios.report import MEMORY_LIMIT_MIB
 from tables import FIGURES, Row, Table
 
 FIGURE = re.compile(r"peak memory of (.*?)(?: in MiB .*| \((.*)\))?")
@@ -18,7 +17,6 @@ class Peak(NamedTuple):
     mib: float
     process: str
     during: str
-    limit_mib: int
 
 
 def peak(table: Table, row: Row) -> Peak | None:
@@ -30,9 +28,7 @@ def peak(table: Table, row: Row) -> Peak | None:
         process, during, size = found[1], "", found[2]
     else:
         return None
-    stated = re.fullmatch(r"under (\d+) MiB", row.target)
-    limit_mib = int(stated[1]) if stated else MEMORY_LIMIT_MIB
-    return Peak(float(size.split()[0]), NODE.sub(r"coffer-\1", process), LABEL.sub("", during), limit_mib)
+    return Peak(float(size.split()[0]), NODE.sub(r"coffer-\1", process), LABEL.sub("", during))
 
 
 def keep_highest(tables: list[Table]) -> None:
@@ -44,9 +40,6 @@ def keep_highest(tables: list[Table]) -> None:
     tables[:] = [table for table in tables if table.rows]
     if not tables or tables[-1].header != FIGURES:
         tables.append(Table(FIGURES))
-    mib, process, during, limit_mib = max(peaks)
+    mib, process, during = max(peaks)
     value = f"{mib:.0f} MiB, {process}" + (f" ({during})" if during else "")
-    # The page states the usual target once, so only a miss repeats it.
-    is_missed = mib >= limit_mib
-    target = f"under {limit_mib} MiB" if is_missed or limit_mib != MEMORY_LIMIT_MIB else ""
-    tables[-1].rows.append(Row(["peak memory", value], target, is_missed))
+    tables[-1].rows.append(Row(["peak memory", value]))

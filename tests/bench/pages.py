@@ -10,7 +10,7 @@ import data
 import layout
 import memory
 import tables
-from headlines import BROKER_CPU, HEADLINES, MAX_BROKER_CPU
+from headlines import BROKER_CPU, HEADLINES
 from sections import Section
 
 SUMMARY, DETAILS = "benchmarks.md", "benchmark-details.md"
@@ -43,9 +43,8 @@ def write_headline(docs: Path, name: str, result: Result, found: list[tables.Tab
     figures = headline.take(found)
     if not result.error and len(figures) < len(headline.figures):
         print(f"warning: {name} printed {len(figures)} of its {len(headline.figures)} headline figures", file=sys.stderr)
-    measured = "<br>".join(row.cells[0] for row in figures) or ("failed" if result.error else "not measured")
-    targets = [row.shown_target() for row in figures]
-    write_row(docs, [headline.title, measured, "<br>".join(targets) if any(targets) else "", build_link(name, result)])
+    measured = "<br>".join(figures) or ("failed" if result.error else "not measured")
+    write_row(docs, [headline.title, measured, build_link(name, result)])
 
 
 def build_link(name: str, result: Result) -> str:
@@ -64,10 +63,10 @@ def write_broker_cpu(docs: Path, result: Result, measured: data.Data) -> None:
     )
     terms = ("commit", "profile", "hardware", "options")
     if not broker or not direct or any(measured["s3"][term] != measured["s3-direct"][term] for term in terms):
-        write_row(docs, [BROKER_CPU, "not measured", "", ""])
+        write_row(docs, [BROKER_CPU, "not measured", ""])
         return
-    ratio, row = f"{broker / direct:.2f} x", tables.Row([], f"at most {MAX_BROKER_CPU}", broker / direct > MAX_BROKER_CPU)
-    write_row(docs, [BROKER_CPU, ratio + layout.tie(ratio), row.shown_target(), build_link("s3", result)])
+    ratio = f"{broker / direct:.2f} x"
+    write_row(docs, [BROKER_CPU, ratio + layout.tie(ratio), build_link("s3", result)])
 
 
 def write(docs: Path, section: Section, result: Result, output: str) -> None:

@@ -1,4 +1,4 @@
-"""Reads the tables of a benchmark's output, with their targets, and writes them as Markdown."""
+"""Reads the tables of a benchmark's output, and writes them as Markdown without their targets."""
 
 import itertools
 import re
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 HEADER = re.compile(r"\D*\S {2,}\D*\S {2,}\D*")
 TARGET_COLUMNS = {"wanted", "at most", "target"}
 VERDICTS = {"", "ok", "met", "MISSED"}
-TARGET = re.compile(r"(.*), target (.*): (met|MISSED)")
+TARGET = re.compile(r"(.*), target .*: (?:met|MISSED)")
 # Single rounds, which only the data file keeps.
 DETAIL = re.compile(r"round \d+\b|.* MB/s, .*CPU")
 FIGURES = ["measure", "result"]
@@ -17,15 +17,11 @@ FIGURES = ["measure", "result"]
 @dataclass
 class Row:
     cells: list[str]
-    target: str = ""
-    is_missed: bool = False
-
-    def shown_target(self) -> str:
-        return ", ".join(filter(None, [self.target, "**missed**" if self.is_missed else ""]))
+    has_target: bool = False
 
     def list_item(self) -> str:
         name, value = self.cells
-        return f"- {name}: {value}" + (f" (target: {target})" if (target := self.shown_target()) else "")
+        return f"- {name}: {value}"
 
 
 @dataclass
@@ -40,8 +36,6 @@ class Table:
         if len(self.header) == len(FIGURES):
             return caption + "\n".join(row.list_item() for row in self.rows)
         rows = [self.header, *(row.cells for row in self.rows)]
-        if any(targets := [row.shown_target() for row in self.rows]):
-            rows = [[*cells, target] for cells, target in zip(rows, ["target", *targets])]
         header, *lines = map(markdown_row, rows)
         return caption + "\n".join([header, "|---" * len(rows[0]) + "|", *lines])
 
@@ -55,29 +49,25 @@ def markdown(tables: list[Table]) -> str:
 
 
 def table_of(header: list[str], rows: list[list[str]]) -> Table:
-    """Moves the columns of targets and of verdicts into the rows' fields."""
+    """Leaves out the columns of targets and of verdicts."""
     table = Table([], [Row([]) for _ in rows])
     for name, *cells in itertools.zip_longest(header, *rows, fillvalue=""):
         is_verdict = VERDICTS.issuperset([name, *cells])
         if not is_verdict and name not in TARGET_COLUMNS:
             table.header.append(name)
         for row, cell in zip(table.rows, cells):
-            if is_verdict:
-                row.is_missed |= cell == "MISSED"
-            elif name in TARGET_COLUMNS:
-                target = re.sub(r"[:,] (ok|met|MISSED)$", "", cell)
-                row.target = f"at most {target}" if name == "at most" and target else target
-                row.is_missed |= cell.endswith("MISSED")
-            else:
+            if name in TARGET_COLUMNS:
+                row.has_target |= bool(cell)
+            elif not is_verdict:
                 row.cells.append(take_target(row, cell))
     return table
 
 
 def take_target(row: Row, text: str) -> str:
-    """Moves a trailing `, target ...: met` from the text to the row."""
+    """Removes a trailing `, target ...: met` from the text."""
     if not (found := TARGET.fullmatch(text)):
         return text
-    row.target, row.is_missed = found[2], found[3] == "MISSED"
+    row.has_target = True
     return found[1]
 
 

@@ -23,7 +23,6 @@ import readme
 import tables
 from headlines import BROKER_CPU, HEADLINES
 from scenarios import bill, traffic
-from scenarios.report import MEMORY_LIMIT_MIB
 from scenarios.s3.api import texts
 from scenarios.s3.bucket import Bucket, Object
 from scenarios.s3.log import Log
@@ -92,7 +91,7 @@ class Pages(unittest.TestCase):
         self.assertEqual(changed.keys(), {"ddl", "failover", "import", "unchanged"})
         self.assertIn("failed (a, release", changed["ddl"])
         self.assertIn("failed (a, release", changed["failover"])
-        self.assertIn("- size: --rows 7 (target: at most 2, **missed**)", changed["import"])
+        self.assertIn("- size: --rows 7\n", changed["import"])
         self.assertIn("(b, debug", changed["unchanged"])
         self.assertEqual(self.summary.read_text(), (DOCS / pages.SUMMARY).read_text())
 
@@ -100,9 +99,8 @@ class Pages(unittest.TestCase):
         self.assertEqual(self.run_stub("--commit=b", "--profile=debug", "--only-page"), 0)
         self.assertEqual(self.blocks(), before | {"unchanged": changed["unchanged"]})
 
-    def test_the_page_states_the_usual_machine_and_the_memory_target(self) -> None:
+    def test_the_page_states_the_usual_machine(self) -> None:
         self.assertRegex(self.details.read_text(), pages.USUAL_MACHINE.format(".+"))
-        self.assertIn(f"under {MEMORY_LIMIT_MIB} MiB", self.details.read_text().split("<!--")[0])
         self.write("ddl", "time: 1 s")
         self.assertIn("(abc, debug, a machine)", self.blocks()["ddl"])
         self.details.write_text(pages.USUAL_MACHINE.format("a machine") + self.details.read_text())
@@ -114,7 +112,7 @@ class Pages(unittest.TestCase):
 
     def test_headline_figures_move_to_the_summary(self) -> None:
         self.write("s3-latency", TRANSFER)
-        row = "| BACKUP 7.72 x<br>RESTORE 0.07 x | at least 1<br>at least 1.1, **missed** | [abc, debug]("
+        row = "| BACKUP 7.72 x<br>RESTORE 0.07 x | [abc, debug]("
         self.assertIn(row, self.summary.read_text())
         self.assertEqual(re.findall(r"\d\.\d\d", self.blocks()["s3-latency"]), ["7.71"])
 
@@ -140,7 +138,7 @@ class Pages(unittest.TestCase):
     def test_the_cost_of_a_broker_needs_both_sections_from_one_build(self) -> None:
         self.write("s3", ROUNDS.format(3))
         self.write("s3-direct", ROUNDS.format(2))
-        self.assertIn(f"{BROKER_CPU} | 1.50 x | at most 1.25, **missed** |", self.summary.read_text())
+        self.assertIn(f"{BROKER_CPU} | 1.50 x | [abc, debug]", self.summary.read_text())
         self.write("s3", ROUNDS.format(3), commit="other")
         self.assertIn(f"{BROKER_CPU} | not measured |", self.summary.read_text())
 
@@ -191,28 +189,24 @@ class Readme(unittest.TestCase):
 
 
 class Tables(unittest.TestCase):
-    def test_tables_keep_targets_and_empty_cells(self) -> None:
+    def test_tables_lose_targets_and_keep_empty_cells(self) -> None:
         output = "loaded: 5\n\nwhat   size  is   wanted\na | b        0.9  at least 1  MISSED\nc      1 MB  2    at least 1  ok\n"
-        expected = ["| a \\| b |  | 0.9 | at least 1, **missed** |", "| c | 1 MB | 2 | at least 1 |"]
-        self.assertEqual(convert(output, True).splitlines(), ["| what | size | is | target |", "|---|---|---|---|", *expected])
+        expected = ["| a \\| b |  | 0.9 |", "| c | 1 MB | 2 |"]
+        self.assertEqual(convert(output, True).splitlines(), ["| what | size | is |", "|---|---|---|", *expected])
 
     def test_memory_is_the_highest_of_all_rounds_and_nodes(self) -> None:
         output = "process  during        peak\nbe-1     BACKUP big_1  100 MiB\nfe-1     BACKUP big_2  99 MiB\n"
         expected = "- peak memory: 100 MiB, coffer-be (BACKUP)"
         self.assertEqual(convert(output, True), expected)
         output = "time: 1 s\npeak memory of coffer-be: 9 MiB\npeak memory of coffer-fe (a, b): 256 MiB, target under 256 MiB: MISSED"
-        expected = "- peak memory: 256 MiB, coffer-fe (a, b) (target: under 256 MiB, **missed**)"
+        expected = "- peak memory: 256 MiB, coffer-fe (a, b)"
         self.assertEqual(convert(output, False).splitlines(), ["- time: 1 s", expected])
         output = "memory of fe-1, filled: 197 MiB now, 235 MiB at most\nmemory of the backend: 99 MiB at most"
         self.assertEqual(convert(output, False), "- peak memory: 235 MiB, coffer-fe, filled")
 
-    def test_memory_keeps_a_target_of_its_own(self) -> None:
-        output = "peak memory of coffer-fe: 300 MiB, target under 512 MiB: met"
-        self.assertEqual(convert(output, False), "- peak memory: 300 MiB, coffer-fe (target: under 512 MiB)")
-
     def test_checks_are_left_out_unless_they_have_a_target(self) -> None:
         output = "rows checked: 5\nsnapshots retained: 8, target at most 7: MISSED\n"
-        self.assertEqual(convert(output, False), "- snapshots retained: 8 (target: at most 7, **missed**)")
+        self.assertEqual(convert(output, False), "- snapshots retained: 8")
 
     def test_settings_become_a_list(self) -> None:
         output = "setting           of      value\nparallel uploads  rclone  24\nparallel uploads  cp      1\n"
