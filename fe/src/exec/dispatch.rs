@@ -37,55 +37,51 @@ pub(crate) fn execute_any<'a>(
 ) -> BoxFuture<'a, Result<Answer>> {
     Box::pin(async move {
         privilege::check_any(context, session, &statement)?;
-        match statement {
-            AnyStatement::Base(statement) => {
-                let author = Author { user: session.user.clone(), kind: load_kind(&statement).to_owned() };
-                authored_by(author, Box::pin(run(context, session, statement))).await
-            }
-            AnyStatement::ShowRecoveryPoints { repository, database, filter, .. } => {
-                let rows = recovery_points::show(context, &repository, database.as_deref()).await?;
-                filter::apply(rows, &filter).map(Answer::Rows)
-            }
-            AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
-            AnyStatement::AlterJob { job, properties, .. } => job_control::alter(context, job, &properties).await,
-            AnyStatement::ShowBackupLog { repository, filter, .. } => {
-                backup_log::show(context, &repository, &filter).await.map(Answer::Rows)
-            }
-            AnyStatement::RestoreLostTablets(statement) => {
-                lost_tablets::restore(context, &statement).await.map(Answer::Rows)
-            }
-            AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
-            AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
-            AnyStatement::ExplainSchedule { name, properties, filter, .. } => {
-                schedule::explain(context, &name, &properties, &filter).await.map(Answer::Rows)
-            }
-            AnyStatement::RecoverSetAside { scope, into, .. } => {
-                set_aside::recover(context, session, scope, into).await
-            }
-            AnyStatement::DismissSetAside(scope) => set_aside::dismiss(context, session, scope).await,
-            AnyStatement::SwapPartition(recover) => {
-                let author = Author { user: session.user.clone(), kind: String::new() };
-                authored_by(author, recycle_bin::swap_partition(context, session, &recover)).await
-            }
-            AnyStatement::DismissMisdated { repository, label, .. } => {
-                recovery_points::dismiss_misdated(context, &repository, label.as_deref()).await
-            }
-            AnyStatement::ExpireSnapshot(drop) => backup::expire_snapshot(context, drop).await,
-            AnyStatement::TransferLeader { to, .. } => {
-                cluster::frontends::transfer_leader(context, to.as_deref()).await
-            }
-            // The frontend that has the client's connection does the waiting.
-            AnyStatement::Wait(statement) => execute_any(context, session, AnyStatement::Base(statement)).await,
-            AnyStatement::ExportMetadata => metadata_export::export(context),
-            AnyStatement::ConfirmMetadataExport => metadata_export::confirm(context).await,
-            AnyStatement::Checksum(tables) => checksum::tables(context, session, &tables).await,
-            AnyStatement::ConfirmComparison(statement) => checksum::confirm(context, statement).await,
-            AnyStatement::SetAccountDialect { account, dialect, .. } => {
-                account::set_dialect(context, session, account, &dialect).await
-            }
-            _ => Err(Error::bug("a statement has no executor")),
-        }
+        let kind = if let AnyStatement::Base(statement) = &statement { load_kind(statement) } else { "" };
+        let author = Author { user: session.user.clone(), kind: kind.to_owned() };
+        authored_by(author, Box::pin(run_any(context, session, statement))).await
     })
+}
+
+async fn run_any(context: &Context, session: &mut Session, statement: AnyStatement) -> Result<Answer> {
+    match statement {
+        AnyStatement::Base(statement) => Box::pin(run(context, session, statement)).await,
+        AnyStatement::ShowRecoveryPoints { repository, database, filter, .. } => {
+            let rows = recovery_points::show(context, &repository, database.as_deref()).await?;
+            filter::apply(rows, &filter).map(Answer::Rows)
+        }
+        AnyStatement::PauseJobs(statement) => job_control::pause_or_resume(context, &statement).await,
+        AnyStatement::AlterJob { job, properties, .. } => job_control::alter(context, job, &properties).await,
+        AnyStatement::ShowBackupLog { repository, filter, .. } => {
+            backup_log::show(context, &repository, &filter).await.map(Answer::Rows)
+        }
+        AnyStatement::RestoreLostTablets(statement) => {
+            lost_tablets::restore(context, &statement).await.map(Answer::Rows)
+        }
+        AnyStatement::CompactTable(scope) => erasure::compact(context, session, &scope).await,
+        AnyStatement::ShowDeletedRows(scope) => erasure::show(context, session, &scope).await.map(Answer::Rows),
+        AnyStatement::ExplainSchedule { name, properties, filter, .. } => {
+            schedule::explain(context, &name, &properties, &filter).await.map(Answer::Rows)
+        }
+        AnyStatement::RecoverSetAside { scope, into, .. } => set_aside::recover(context, session, scope, into).await,
+        AnyStatement::DismissSetAside(scope) => set_aside::dismiss(context, session, scope).await,
+        AnyStatement::SwapPartition(recover) => recycle_bin::swap_partition(context, session, &recover).await,
+        AnyStatement::DismissMisdated { repository, label, .. } => {
+            recovery_points::dismiss_misdated(context, &repository, label.as_deref()).await
+        }
+        AnyStatement::ExpireSnapshot(drop) => backup::expire_snapshot(context, drop).await,
+        AnyStatement::TransferLeader { to, .. } => cluster::frontends::transfer_leader(context, to.as_deref()).await,
+        // The frontend that has the client's connection does the waiting.
+        AnyStatement::Wait(statement) => execute_any(context, session, AnyStatement::Base(statement)).await,
+        AnyStatement::ExportMetadata => metadata_export::export(context),
+        AnyStatement::ConfirmMetadataExport => metadata_export::confirm(context).await,
+        AnyStatement::Checksum(tables) => checksum::tables(context, session, &tables).await,
+        AnyStatement::ConfirmComparison(statement) => checksum::confirm(context, statement).await,
+        AnyStatement::SetAccountDialect { account, dialect, .. } => {
+            account::set_dialect(context, session, account, &dialect).await
+        }
+        _ => Err(Error::bug("a statement has no executor")),
+    }
 }
 
 /// How SHOW HISTORY names the statement's load, if it has one.

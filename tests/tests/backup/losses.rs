@@ -188,6 +188,8 @@ async fn an_erasure_leaves_no_deleted_row_and_is_in_the_log() -> Outcome {
         ["/backups/ok", "/dropped", "/holds_released"].map(|path| report["databases"]["d"].pointer(path)?.as_u64());
     assert_eq!((counts, output.status.code()), ([2, 1, 1].map(Some), Some(0)), "{report}");
 
+    sql.run("DROP SNAPSHOT after ON d WITHOUT PRUNE").await?;
+
     let other = site.peer().await?;
     other.cluster.sql().run(&db.create_repository.replace("CREATE", "CREATE READ ONLY")).await?;
     let log = other.cluster.sql().query("SHOW BACKUP LOG ON d").await?;
@@ -198,8 +200,9 @@ async fn an_erasure_leaves_no_deleted_row_and_is_in_the_log() -> Outcome {
         ["HOLD", "before", "", "false"],
         ["RELEASE", "before", "", "true"],
         ["DROP", "before", "", "true"],
+        ["DROP", "after", "", "true"],
     ];
-    assert!(shown.eq(expected) && log[4].get("User").contains("root"), "{log:?}");
+    assert!(shown.eq(expected) && log[2..].iter().all(|row| row.get("User").contains("root")), "{log:?}");
     Ok(())
 }
 
