@@ -1,9 +1,12 @@
-"""Checks the manual's links, in the source tree and in the Debian packages, and the recipe for reading backups without Coffer.
+"""Checks the manual's links in the source tree, the Debian packages and their site, its generated pages, and the recipe for
+reading backups without Coffer.
 
 Run it with the Python of the test clients, which tests/run installs: it knows which package provides a module.
+The generated pages need the programs in $COFFER_BIN_DIR.
 """
 
 import ast
+import html
 import importlib.metadata
 import os
 import re
@@ -15,6 +18,8 @@ from collections import Counter
 from functools import cache
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
+
+import generate
 
 ROOT = Path(__file__).resolve().parents[2]
 READER = ROOT / "tests/clients/read_repository.py"
@@ -70,6 +75,26 @@ def broken_links(root):
     return [f"{page.relative_to(root)}: {link}" for page, link in links if not leads_somewhere(root, page, link)]
 
 
+def broken_site_links(site):
+    """The relative links in the text of the site's pages that name a missing file or heading."""
+    texts = {path: path.read_text() for path in files(site) if path.suffix == ".html"}
+    broken = []
+    for page, text in texts.items():
+        for link in re.findall(r'(?:href|src)="([^"]+)"', "".join(re.findall("<main>.*</main>", text, re.DOTALL))):
+            url = urlsplit(unquote(html.unescape(link)))
+            target = Path(os.path.normpath(page.parent / url.path)) if url.path else page
+            if not url.scheme and not (target.exists() and (not url.fragment or f'id="{url.fragment}"' in texts.get(target, ""))):
+                broken.append(f"{page.relative_to(site)}: {link}")
+    return broken
+
+
+class Generated(unittest.TestCase):
+    def test_pages_are_current(self):
+        for path, page in generate.PAGES.items():
+            with self.subTest(path.name):
+                self.assertEqual(path.read_text(), f"{page()}\n", "run tests/manual/generate.py")
+
+
 class Links(unittest.TestCase):
     maxDiff = None
 
@@ -120,6 +145,15 @@ class Packages(unittest.TestCase):
                 names = (page.relative_to(ROOT) for page in pages(ROOT / "docs"))
                 self.assertEqual([name for name in names if not (self.doc / package / name).exists()], [])
                 self.assertEqual((self.doc / package / "README.md").read_text().splitlines()[0], title)
+
+    def test_the_site_has_every_page_with_working_links_and_search(self):
+        site = self.doc / "coffer-ctl/html"
+        names = (page.relative_to(ROOT).with_suffix(".html") for page in pages(ROOT / "docs"))
+        self.assertEqual([name for name in names if not (site / name).exists()], [])
+        self.assertEqual(broken_site_links(site), [])
+        [index] = site.glob("searchindex*.js")
+        self.assertIn("docs/sql/backup.html", index.read_text())
+        self.assertEqual([package for package in PACKAGES if not (self.doc / package / "html/index.html").exists()], [])
 
     def test_installed_files_that_pages_units_and_messages_name_exist(self):
         sources = [*pages(ROOT / "docs"), *(ROOT / "deploy").glob("*.md"), *(ROOT / "ctl/src").rglob("*.rs")]
