@@ -238,7 +238,7 @@ mod tests {
         let ask = |pairs: &[(&'static str, &str)]| {
             let mut headers = HeaderMap::new();
             headers.insert(header::AUTHORIZATION, "Basic cm9vdDo=".parse().unwrap());
-            pairs.iter().for_each(|(name, value)| drop(headers.insert(*name, value.parse().unwrap())));
+            pairs.iter().for_each(|(name, value)| drop(headers.insert(*name, value.as_bytes().try_into().unwrap())));
             end_request(("d".to_owned(), String::new()), client, &headers)
         };
         let found = ask(&[("txn_id", " 7 "), ("txn_operation", "Commit")]).unwrap();
