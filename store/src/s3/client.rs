@@ -1,6 +1,6 @@
 //! Builds the AWS SDK client for one location, with its credentials, checksum settings and timeouts.
 
-use super::settings::Settings;
+use super::settings::{ANY_REGION, Settings};
 use super::{CONNECT_TIMEOUT, transport};
 use aws_config::default_provider::credentials::DefaultCredentialsChain;
 use aws_config::provider_config::ProviderConfig;
@@ -13,6 +13,7 @@ use aws_sdk_s3::config::{
     BehaviorVersion, Credentials, IdentityCache, Region, RequestChecksumCalculation, ResponseChecksumValidation,
     SharedCredentialsProvider, SharedHttpClient, StalledStreamProtectionConfig,
 };
+use aws_smithy_types::endpoint::EndpointAuthScheme;
 use futures::FutureExt as _;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -30,14 +31,20 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
         // Many services reject the chunked framing of streaming checksums, or silently store it as data.
         false => (RequestChecksumCalculation::WhenRequired, ResponseChecksumValidation::WhenRequired),
     };
+    // With an endpoint and path-style addressing, the region is in no host name, and only signs requests.
+    let region = match settings.path_style && settings.endpoint.is_some() {
+        true => acceptable_region(&settings.region),
+        false => Region::new(settings.region.clone()),
+    };
+    let signing_region = (region.as_ref() != settings.region).then(|| settings.region.clone());
     let mut config = aws_sdk_s3::Config::builder()
         .behavior_version(BehaviorVersion::latest())
         .credentials_provider(credentials(settings, &http).await)
         .identity_cache(IdentityCache::lazy().load_timeout(CREDENTIALS_TIMEOUT).build())
         .http_client(http)
         .interceptor(super::pages::RejectPages)
-        .region(Region::new(settings.region.clone()))
-        .endpoint_resolver(CachedEndpoint::default())
+        .region(region)
+        .endpoint_resolver(CachedEndpoint { signing_region, ..CachedEndpoint::default() })
         .force_path_style(settings.path_style)
         .request_checksum_calculation(send)
         .response_checksum_validation(expect)
@@ -53,11 +60,23 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
     Client::from_conf(config.build())
 }
 
+/// The SDK refuses a region that cannot be part of a host name, but a self-hosted service may have one such as `dc_1`.
+fn acceptable_region(name: &str) -> Region {
+    let is_label = |label: &str| {
+        (1..64).contains(&label.len())
+            && !label.starts_with('-')
+            && label.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-')
+    };
+    Region::new(if name.split('.').all(is_label) { name } else { ANY_REGION }.to_owned())
+}
+
 /// Caches the resolved endpoint, because the SDK's cache is keyed by object name and so misses on each request. A
 /// client serves one bucket, so one endpoint fits all requests. AWS directory buckets use several and are not cached.
 #[derive(Debug, Default)]
 struct CachedEndpoint {
     rules: DefaultResolver,
+    /// Signs requests in place of the client's region.
+    signing_region: Option<String>,
     found: OnceLock<Endpoint>,
 }
 
@@ -67,7 +86,14 @@ impl ResolveEndpoint for CachedEndpoint {
             return EndpointFuture::ready(Ok(endpoint.clone()));
         }
         EndpointFuture::new(async move {
-            let endpoint = self.rules.resolve_endpoint(params).await?;
+            let mut endpoint = self.rules.resolve_endpoint(params).await?;
+            if let Some(region) = &self.signing_region {
+                let signing = EndpointAuthScheme::with_capacity("sigv4", 3)
+                    .put("disableDoubleEncoding", true)
+                    .put("signingName", "s3".to_owned())
+                    .put("signingRegion", region.clone());
+                endpoint = Endpoint::builder().url(endpoint.url().to_owned()).auth_scheme(signing).build();
+            }
             if params.bucket().is_some_and(|bucket| !bucket.ends_with("--x-s3")) {
                 // A concurrent request may already have stored the same endpoint.
                 let _ = self.found.set(endpoint.clone());
@@ -87,7 +113,7 @@ async fn credentials(settings: &Settings, http: &SharedHttpClient) -> SharedCred
         .region(Region::new(role.sts_region.clone()))
         .retry_config(RetryConfig::disabled());
     if let Some(endpoint) = &role.sts_endpoint {
-        sts = sts.endpoint_url(endpoint);
+        sts = sts.endpoint_url(endpoint).region(acceptable_region(&role.sts_region));
     }
     // Boxed, because these large futures would otherwise be part of the future of every request.
     let sts = sts.load().boxed().await;
@@ -129,6 +155,13 @@ mod tests {
         let client = client(&Settings::parse(&spec).unwrap(), Duration::from_secs(1)).await;
         let signed = PresigningConfig::expires_in(Duration::from_secs(60)).unwrap();
         client.get_object().bucket("bucket").key("a b").presigned(signed).await.unwrap().uri().to_owned()
+    }
+
+    #[tokio::test]
+    async fn a_region_that_is_no_host_name_signs_path_style_requests() {
+        let path =
+            uri(&[("s3.endpoint", "http://minio.example"), ("use_path_style", "true"), ("s3.region", "dc_1")]).await;
+        assert!(path.starts_with("http://minio.example/bucket/a%20b?") && path.contains("%2Fdc_1%2Fs3%2F"), "{path}");
     }
 
     #[tokio::test]

@@ -143,7 +143,7 @@ impl Request {
     {
         let cause = root_cause(error);
         let chain = chain(error);
-        if chain.contains("Invalid region") {
+        if chain.contains("Invalid region") || chain.contains("invalid value for field: `region`") {
             let message = format!(
                 "{}: {cause}; set s3.region to the bucket's region (letters, digits and '-'), or omit it if the service \
                  has no regions",

@@ -11,7 +11,7 @@ use coffer_stdx::secret::Secret;
 use coffer_stdx::{Error, Result};
 
 /// The default region for non-AWS services, which accept it as a wildcard.
-const ANY_REGION: &str = "us-east-1";
+pub(super) const ANY_REGION: &str = "us-east-1";
 /// Environment variables that supply the region when no property does, as in the AWS tools.
 const REGION_VARIABLES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 /// S3's maximum bucket name length.

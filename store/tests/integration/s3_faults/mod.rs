@@ -480,7 +480,7 @@ async fn archived_objects_missing_permissions_and_bad_regions_are_named() -> Res
         ("AccessDenied", "r", ErrorKind::Denied, "s3:ListBucket"),
         ("AccessDenied", "not_a_region", ErrorKind::Invalid, "set s3.region"),
     ] {
-        // Use virtual-hosted addressing, because the SDK accepts any region with path-style addressing.
+        // Use virtual-hosted addressing, because path-style addressing takes any region.
         let properties = [("s3.region", region), ("use_path_style", "false")];
         let (store, _) = scripted_with(vec![refusal("403 Forbidden", code)], &properties).await?;
         let error = read_all(&*store, "a", 10).await.unwrap_err();
