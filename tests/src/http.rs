@@ -28,7 +28,7 @@ pub async fn end_load(
     let client = client()?;
     let put = |url: &str| {
         let request = client.put(url).basic_auth(user, Some(""));
-        headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).send()
+        headers.iter().fold(request, |request, (name, value)| request.header(*name, value.as_bytes())).send()
     };
     let mut reply = put(&format!("http://{}/api/{path}", node.http)).await?;
     if reply.status() == StatusCode::TEMPORARY_REDIRECT {
@@ -74,7 +74,7 @@ impl StreamLoad {
         let put = |url: &str, body: bytes::Bytes| {
             let mut request = client.put(url).basic_auth(&self.user, Some(&self.password)).body(body);
             for (name, value) in &self.headers {
-                request = request.header(name, value);
+                request = request.header(name, value.as_bytes());
             }
             request.send()
         };

@@ -21,7 +21,8 @@ them can be run again, from any machine. Reports go to DIR/report.txt and DIR/re
 
 Exit codes: 0 both sides are equal, --follow was stopped, or --promote opened the standby; 1 failed, not equal, the target was
 changed, or the cutover was rolled back; 2 the checks refuse, nothing was done; 3 a single copy found no difference, but the
-source has changed since, so not everything could be compared, or a database was created during the pause of --all-databases.
+source has changed since, so not everything could be compared, or a database was created during the pause of --all-databases,
+or --promote --all-databases found standbys that have nothing to open.
 
 Examples:
   cofferctl migrate --from mysql://root@old:9030 --to mysql://root@new:9030 --repository safe --database shop --dry-run

@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) repositories: RepositoryStates,
     pub(crate) lease_attempts: LeaseAttempts,
     pub(crate) board: ProgressBoard,
-    pub(crate) early_indexes: crate::restore::manifest_index::EarlyIndexes,
+    pub(crate) early_indexes: crate::manifest_index::EarlyIndexes,
     /// Makes every archive write its pending changes without waiting for its interval.
     pub(crate) flush_archives: tokio::sync::watch::Sender<()>,
 }

@@ -33,6 +33,7 @@ mod job_lease;
 mod leftovers;
 pub mod log;
 pub mod lost;
+mod manifest_index;
 pub mod notification;
 pub mod past_rows;
 pub mod recover;

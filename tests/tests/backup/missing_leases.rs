@@ -30,8 +30,11 @@ async fn a_snapshot_that_another_cluster_drops_during_a_restore_or_a_drill_is_no
     let site = Site::small().await?;
     let peer = site.peer().await?;
     let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    // A restore can still finish if other snapshots share the dropped one's packs.
     for label in ["s1", "s2", "s3"] {
-        db.load_and_back_up(label).await?;
+        db.start_backup(label, "PROPERTIES ('type' = 'full')").await?;
+        db.finish_backup().await?;
     }
     let other = db.copy_to(&peer, "s3").await?;
     for (label, statement, show) in [

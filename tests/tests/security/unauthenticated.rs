@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// The nodes that serve each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 28] = [
+const SERVED_BY: [(&str, &[&str]); 29] = [
     ("Agent", &["be-1"]),
     ("Batches", &["broker-1"]),
     ("Broker", &["broker-1"]),
@@ -33,6 +33,7 @@ const SERVED_BY: [(&str, &[&str]); 28] = [
     ("OpenLoads", &["fe-1"]),
     ("Options", &["be-1", "broker-1"]),
     ("Origins", &["be-1"]),
+    ("Pace", &["be-1"]),
     ("Peer", &["fe-1"]),
     ("Queries", &["fe-1"]),
     ("RaftMailbox", &["fe-1"]),

@@ -123,7 +123,7 @@ impl Backend {
         let url = format!("http://{}/api/d/t/_stream_load", self.addresses.1);
         let mut request = reqwest::Client::new().put(url).basic_auth("root", Some(password)).body(body);
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         request.send().await.unwrap()
     }

@@ -1,7 +1,7 @@
 //! Tells backends where the tablets of attached snapshots are. The manifests are read at the first query.
 
 use crate::context::Context;
-use crate::restore::manifest_index::Index;
+use crate::manifest_index::Index;
 use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId};

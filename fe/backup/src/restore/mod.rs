@@ -19,7 +19,6 @@ mod damage;
 mod early_copies;
 pub(crate) mod kind;
 mod lost_backend;
-pub(crate) mod manifest_index;
 pub mod misdated;
 mod rebuild;
 pub mod submit;

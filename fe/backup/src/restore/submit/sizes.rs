@@ -4,7 +4,7 @@
 //! totals are known. Those suffice to estimate progress, but table sizes vary too much to reject a restore on them.
 
 use super::select::Selected;
-use crate::restore::manifest_index::{EarlyIndex, Index};
+use crate::manifest_index::{EarlyIndex, Index};
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
