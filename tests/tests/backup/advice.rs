@@ -1,5 +1,6 @@
 //! Provokes incidents, undoes their outside cause, and runs the steps that `cofferctl status` prints until it says Yes.
 
+use crate::clock_steps::FakeClock;
 use crate::every_day::cofferctl;
 use crate::incremental_support::{Site, TIMEOUT};
 use anyhow::{Result, ensure};
@@ -109,21 +110,14 @@ async fn an_unmounted_repository_and_a_dead_backend_are_one_problem_each() -> Ou
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_steps_for_a_wrong_clock_work() -> Outcome {
-    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    ensure!(std::fs::exists(&library)?, "{library} is missing: run tests/install");
-    let offset = tempfile::NamedTempFile::new()?;
-    let set_clock = |text: &str| coffer_stdx::fsx::write_durably(offset.path(), text.as_bytes());
-    set_clock("+0d")?;
-    let builder = Cluster::builder().brokers(0).variable("LD_PRELOAD", library).variable("DONT_FAKE_MONOTONIC", "1");
-    let builder = builder.variable("FAKETIME_TIMESTAMP_FILE", offset.path()).variable("FAKETIME_CACHE_DURATION", "1");
-    let site = Site::start(builder).await?;
+    let (clock, site) = FakeClock::start().await?;
     let (mut db, cluster) = (site.database("d").await?, &site.cluster);
     db.load("t", 1).await?;
 
-    set_clock("+40d")?;
+    clock.set("+40d")?;
     ensure!(advice::reported(cluster, "CLOCK").await?.contains("Check the time on every frontend"));
     db.run(&format!("BACKUP SNAPSHOT d.misdated TO d {WAIT}")).await?;
-    set_clock("+0d")?;
+    clock.set("+0d")?;
     let screen = eventually("the backup is known to be misdated", TIMEOUT, || async {
         let screen = advice::reported(cluster, "CLOCK").await?;
         ensure!(screen.contains("A wrong clock dated the newest backup"), "{screen}");

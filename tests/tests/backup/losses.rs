@@ -188,8 +188,6 @@ async fn an_erasure_leaves_no_deleted_row_and_is_in_the_log() -> Outcome {
         ["/backups/ok", "/dropped", "/holds_released"].map(|path| report["databases"]["d"].pointer(path)?.as_u64());
     assert_eq!((counts, output.status.code()), ([2, 1, 1].map(Some), Some(0)), "{report}");
 
-    sql.run("DROP SNAPSHOT after ON d WITHOUT PRUNE").await?;
-
     let other = site.peer().await?;
     other.cluster.sql().run(&db.create_repository.replace("CREATE", "CREATE READ ONLY")).await?;
     let log = other.cluster.sql().query("SHOW BACKUP LOG ON d").await?;
@@ -200,9 +198,12 @@ async fn an_erasure_leaves_no_deleted_row_and_is_in_the_log() -> Outcome {
         ["HOLD", "before", "", "false"],
         ["RELEASE", "before", "", "true"],
         ["DROP", "before", "", "true"],
-        ["DROP", "after", "", "true"],
     ];
     assert!(shown.eq(expected) && log[2..].iter().all(|row| row.get("User").contains("root")), "{log:?}");
+
+    sql.run("DROP SNAPSHOT after ON d WITHOUT PRUNE").await?;
+    let log = sql.query("SHOW BACKUP LOG ON d").await?;
+    assert_eq!(["Kind", "Snapshot", "User"].map(|column| log[5].get(column)), ["DROP", "after", "root"]);
     Ok(())
 }
 

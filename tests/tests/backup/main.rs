@@ -4,6 +4,7 @@ mod advice;
 mod azure;
 mod backup_statements;
 mod brokers;
+mod clock_steps;
 mod copies;
 mod delete_sign;
 mod drills;

@@ -34,6 +34,13 @@ pub(super) struct Shortfall<'a> {
     pub(super) now_ms: u64,
 }
 
+fn went_back(dated_ms: u64) -> String {
+    format!(
+        "the clock went back, so commits made by that time carry later ones. Use AS OF \"{}\" to include them",
+        exact_time(dated_ms)
+    )
+}
+
 impl Shortfall<'_> {
     /// The job's warnings.
     pub(super) fn judge(&self) -> Result<Vec<String>> {
@@ -65,6 +72,10 @@ impl Shortfall<'_> {
                  RECOVERY POINTS, or leave out the property exact",
                 self.point.database
             )));
+        }
+        if let Some(ms) = self.formerly_postdated_commit() {
+            let (database, why) = (&self.point.database, went_back(ms));
+            return Err(Error::conflict(format!("Cannot restore database '{database}' exactly to that time: {why}")));
         }
         let is_last = self.archived.is_some_and(|located| located.ending == Ending::LastRecord);
         let is_written = |archive: &Archive| {
@@ -292,10 +303,10 @@ impl Shortfall<'_> {
             Err(Error::conflict(format!("Cannot choose a state of database '{}': {why}", self.point.database)))
         };
         if let Some(ms) = self.postdated_commit() {
-            return refuse(format!(
-                "the clock went back, so commits made by that time carry later ones. Use AS OF \"{}\" to include them",
-                exact_time(ms)
-            ));
+            return refuse(went_back(ms));
+        }
+        if let Some(ms) = self.formerly_postdated_commit() {
+            return Ok(Some(went_back(ms)));
         }
         let is_newer = |one: &RecoveryPoint| {
             one.corrected_ms.is_some_and(|ms| self.point.end_ms < ms && self.until_ms.is_none_or(|until| ms <= until))
@@ -331,6 +342,14 @@ impl Shortfall<'_> {
         self.entries().next_back().filter(|newest| newest.at_ms > self.now_ms + MAX_AHEAD_MS)?;
         let tables = self.asked.databases.get(&db)?.tables.values().filter(|table| self.requests(&table.name));
         tables.map(|table| self.asked.log_time(db, table.id, until_ms, self.now_ms)).max().filter(|ms| *ms > until_ms)
+    }
+
+    /// The same after the clock has caught up with those dates. The requested time may then have been read from either.
+    fn formerly_postdated_commit(&self) -> Option<u64> {
+        let (db, until_ms) = (self.archived.and(self.own())?, self.until_ms.filter(|ms| *ms != self.at_ms())?);
+        self.entries().find(|entry| entry.at_ms > until_ms).filter(|next| next.at_ms > until_ms + MAX_AHEAD_MS)?;
+        let tables = self.asked.databases.get(&db)?.tables.values().filter(|table| self.requests(&table.name));
+        tables.map(|table| self.asked.log_time(db, table.id, until_ms, until_ms)).max().filter(|ms| *ms > until_ms)
     }
 
     fn dating(&self) -> Dating<'_> {

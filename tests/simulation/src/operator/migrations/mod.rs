@@ -135,9 +135,18 @@ impl Migration<'_> {
         events::sleep(200).await;
         let time = time_text(clock::true_ms())?;
         reach(goal + 1).await?;
-        target.insist(&format!("RESTORE DATABASE {name} AS {copy} FROM safe AS OF '{time}'")).await?;
-        let restored =
-            target.retry("the copy is restored", async || position(&target.sql, &copy, ledger).await).await?;
+        let restore = async |time: &str| {
+            target.insist(&format!("RESTORE DATABASE {name} AS {copy} FROM safe AS OF '{time}'")).await?;
+            target.retry("the copy is restored", async || position(&target.sql, &copy, ledger).await).await
+        };
+        let mut restored = restore(&time).await?;
+        // Before a fail-back, a storm may have set the target's clock back. A warning then names the time to use.
+        let jobs = target.sql.rows(&format!("SHOW RESTORE FROM {copy}")).await?;
+        let advice = jobs.last().and_then(|job| job["Warnings"].split_once("the clock went back"));
+        if let Some(time) = advice.and_then(|(_, advice)| advice.split('"').nth(1)) {
+            target.insist(&format!("DROP DATABASE IF EXISTS {copy} FORCE")).await?;
+            restored = restore(time).await?;
+        }
         ensure!(restored >= goal, "standby: its archive has state {restored} for a time when it had {goal}");
         trace::count("migration: a standby was restored from its archive");
         target.insist(&format!("DROP DATABASE IF EXISTS {copy} FORCE")).await

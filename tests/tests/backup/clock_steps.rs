@@ -1,0 +1,66 @@
+//! Restores by time after the cluster's clock has stepped.
+
+use crate::incremental_support::{Site, TIMEOUT};
+use anyhow::{Context, Result, ensure};
+use coffer_tests::{Cluster, Outcome, eventually};
+use tempfile::NamedTempFile;
+
+/// The wall clock of all processes of a cluster.
+pub(crate) struct FakeClock(NamedTempFile);
+
+impl FakeClock {
+    pub(crate) async fn start() -> Result<(FakeClock, Site)> {
+        let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+        ensure!(std::fs::exists(&library)?, "{library} is missing: run tests/install");
+        let clock = FakeClock(NamedTempFile::new()?);
+        clock.set("+0d")?;
+        let builder =
+            Cluster::builder().brokers(0).variable("LD_PRELOAD", library).variable("DONT_FAKE_MONOTONIC", "1");
+        let builder =
+            builder.variable("FAKETIME_TIMESTAMP_FILE", clock.0.path()).variable("FAKETIME_CACHE_DURATION", "1");
+        Ok((clock, Site::start(builder).await?))
+    }
+
+    /// The processes notice an offset such as `+40d` within a second.
+    pub(crate) fn set(&self, offset: &str) -> Outcome {
+        Ok(coffer_stdx::fsx::write_durably(self.0.path(), offset.as_bytes())?)
+    }
+
+    /// Returns once the frontend's clock is this far ahead.
+    async fn lead_by(&self, site: &Site, seconds: u64) -> Outcome {
+        self.set(&format!("+{seconds}"))?;
+        eventually("the clock has stepped", TIMEOUT, || async {
+            let shown: u64 = site.cluster.sql().scalar("SELECT unix_timestamp()").await?.parse()?;
+            ensure!(shown.abs_diff(coffer_stdx::time::now_ms() / 1_000 + seconds) < 20, "it shows {shown}");
+            Ok(())
+        })
+        .await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_the_commits_that_a_clock_dated_later_also_after_it_has_caught_up() -> Outcome {
+    const WENT_BACK: &str = "the clock went back";
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    db.start_archive("1 SECOND").await?;
+    clock.lead_by(&site, 240).await?;
+    db.load("t", 1).await?;
+    clock.lead_by(&site, 0).await?;
+    db.load("t", 1).await?;
+    let mut moment = db.moment().await?;
+    db.wait_for_archive().await?;
+    let restore = db.restore_to(&moment.time);
+    db.check_refused(&restore, WENT_BACK).await?;
+
+    clock.lead_by(&site, 300).await?;
+    db.check_refused(&restore.replace("PROPERTIES (", "PROPERTIES ('exact' = 'true', "), WENT_BACK).await?;
+    let mut sql = db.sql();
+    sql.run(&restore).await?;
+    let warnings = sql.table("SHOW WARNINGS").await?.concat().concat();
+    sql.job_finished("SHOW RESTORE FROM past").await?;
+    let (_, advice) = warnings.split_once(WENT_BACK).context(warnings.clone())?;
+    moment.time = advice.split('"').nth(1).context("the time to use")?.to_owned();
+    db.check_moments(&site, &[moment]).await
+}
