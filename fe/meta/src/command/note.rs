@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 pub enum Note {
     /// The WHERE condition of an open DELETE or UPDATE, for its table's history.
     Condition { transaction: TransactionId, text: String },
-    /// How many rows an open DELETE removes, for its table's history.
-    Deleted { transaction: TransactionId, rows: u64 },
     /// A client has stored an export of the metadata.
     MetadataExported,
+    /// How many rows an open DELETE removes, for its table's history.
+    Deleted { transaction: TransactionId, rows: u64 },
 }
