@@ -76,7 +76,8 @@ pub const READ_ONLY_DAMAGE: u32 = 18;
 pub const LONG_JOBS: u32 = 19;
 
 /// Drills advance by tablets and record their coverage, and a standby remembers which versions were compared. Restored
-/// tables remember their origin, accounts have default variables, and the history counts deleted rows.
+/// tables remember their origin, accounts have default variables, and the history counts deleted rows and
+/// remembers when the clock was behind.
 pub const COMPARISONS: u32 = 20;
 
 /// Refuses a command that needs a feature version above the active one.

@@ -55,6 +55,8 @@ async fn a_restore_names_the_commits_that_a_clock_dated_later_also_after_it_has_
     db.check_refused(&restore, WENT_BACK).await?;
 
     clock.lead_by(&site, 300).await?;
+    db.run("ALTER DATABASE d SET PROPERTIES ('history_retention' = '0')").await?;
+    db.wait_for_archive().await?;
     db.check_refused(&restore.replace("PROPERTIES (", "PROPERTIES ('exact' = 'true', "), WENT_BACK).await?;
     let mut sql = db.sql();
     sql.run(&restore).await?;

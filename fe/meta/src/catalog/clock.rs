@@ -14,6 +14,10 @@ pub const MAX_SKEW_MS: u64 = 600_000;
 pub const LONG_STEP_MS: u64 = 14 * DAY_MS;
 /// How long a step is remembered, not counting long jumps.
 const DOUBT_MS: u64 = DAY_MS;
+/// A reading that is further behind the highest one shows that the clock went back.
+const MIN_LAG_MS: u64 = 2_000;
+/// How many periods of lag are remembered.
+const MAX_LAGS: usize = 256;
 
 /// Two consecutive readings that are far apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +60,10 @@ pub struct Clock {
     pub setback: Option<Step>,
     /// The ids that were issued between the latest step back and the return from it.
     pub ids_while_behind: Range<u64>,
+    /// The latest periods in which the clock was behind the log, but too little for a step. The changes of such a period
+    /// carry times at its end. Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lags: Vec<Range<u64>>,
 }
 
 /// What a reading means for the times recorded before it.
@@ -133,6 +141,29 @@ impl Clock {
     pub(crate) fn limit(&self, at_ms: u64) -> u64 {
         let has_stepped_back = self.correction.or(self.setback).is_some();
         if has_stepped_back && at_ms > self.read_ms + MAX_SKEW_MS { self.read_ms } else { at_ms }
+    }
+
+    /// If the clock showed `at_ms` while it was behind the log, a time that includes all changes of that period.
+    pub fn end_of_lag(&self, at_ms: u64) -> Option<u64> {
+        // The period's last change got its time after its reading was noted.
+        self.lags.iter().filter(|lag| lag.contains(&at_ms)).map(|lag| lag.end + 1_000).max()
+    }
+
+    /// Call it after [`Clock::read`].
+    pub(crate) fn note_lag(&mut self, now_ms: u64) {
+        if now_ms + MIN_LAG_MS >= self.read_ms {
+            return;
+        }
+        let end_ms = self.read_ms.max(self.issued_ms);
+        match self.lags.last_mut() {
+            Some(last) if last.start <= end_ms && now_ms <= last.end => {
+                *last = last.start.min(now_ms)..last.end.max(end_ms);
+            }
+            _ => self.lags.push(now_ms..end_ms),
+        }
+        if self.lags.len() > MAX_LAGS {
+            self.lags.remove(0);
+        }
     }
 
     fn jump_to(&self, now_ms: u64) -> Option<Step> {

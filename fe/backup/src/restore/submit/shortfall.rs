@@ -34,9 +34,9 @@ pub(super) struct Shortfall<'a> {
     pub(super) now_ms: u64,
 }
 
-fn went_back(dated_ms: u64) -> String {
+fn went_back(carry: &str, dated_ms: u64) -> String {
     format!(
-        "the clock went back, so commits made by that time carry later ones. Use AS OF \"{}\" to include them",
+        "the clock went back, so commits made by that time {carry} later ones. Use AS OF \"{}\" to include them",
         exact_time(dated_ms)
     )
 }
@@ -47,6 +47,7 @@ impl Shortfall<'_> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
         warnings.extend(self.judge_clock()?);
+        warnings.extend(self.end_of_lag().map(|ms| went_back("may carry", ms)));
         let shortfall = match self.archived {
             _ if self.until_ms == Some(self.at_ms()) => None,
             Some(located) => self.judge_range(located)?,
@@ -73,8 +74,8 @@ impl Shortfall<'_> {
                 self.point.database
             )));
         }
-        if let Some(ms) = self.formerly_postdated_commit() {
-            let (database, why) = (&self.point.database, went_back(ms));
+        if let Some(ms) = self.end_of_lag() {
+            let (database, why) = (&self.point.database, went_back("may carry", ms));
             return Err(Error::conflict(format!("Cannot restore database '{database}' exactly to that time: {why}")));
         }
         let is_last = self.archived.is_some_and(|located| located.ending == Ending::LastRecord);
@@ -303,10 +304,7 @@ impl Shortfall<'_> {
             Err(Error::conflict(format!("Cannot choose a state of database '{}': {why}", self.point.database)))
         };
         if let Some(ms) = self.postdated_commit() {
-            return refuse(went_back(ms));
-        }
-        if let Some(ms) = self.formerly_postdated_commit() {
-            return Ok(Some(went_back(ms)));
+            return refuse(went_back("carry", ms));
         }
         let is_newer = |one: &RecoveryPoint| {
             one.corrected_ms.is_some_and(|ms| self.point.end_ms < ms && self.until_ms.is_none_or(|until| ms <= until))
@@ -344,12 +342,11 @@ impl Shortfall<'_> {
         tables.map(|table| self.asked.log_time(db, table.id, until_ms, self.now_ms)).max().filter(|ms| *ms > until_ms)
     }
 
-    /// The same after the clock has caught up with those dates. The requested time may then have been read from either.
-    fn formerly_postdated_commit(&self) -> Option<u64> {
-        let (db, until_ms) = (self.archived.and(self.own())?, self.until_ms.filter(|ms| *ms != self.at_ms())?);
-        self.entries().find(|entry| entry.at_ms > until_ms).filter(|next| next.at_ms > until_ms + MAX_AHEAD_MS)?;
-        let tables = self.asked.databases.get(&db)?.tables.values().filter(|table| self.requests(&table.name));
-        tables.map(|table| self.asked.log_time(db, table.id, until_ms, until_ms)).max().filter(|ms| *ms > until_ms)
+    /// A time that includes the commits which may have been made by the requested time, if the clock was then behind the
+    /// log. Unlike the journal, this is still known when those commits have expired from the history.
+    fn end_of_lag(&self) -> Option<u64> {
+        self.own()?;
+        self.asked.history.clock().end_of_lag(self.until_ms.filter(|ms| *ms != self.at_ms())?)
     }
 
     fn dating(&self) -> Dating<'_> {

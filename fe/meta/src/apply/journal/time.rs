@@ -3,7 +3,7 @@
 use crate::catalog::clock::{MAX_SKEW_MS, Redating, Verdict};
 use crate::catalog::history::Journal;
 use crate::catalog::job::BackupState;
-use crate::feature_version::RECOVERY_POINTS;
+use crate::feature_version::{COMPARISONS, RECOVERY_POINTS};
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
 
@@ -31,6 +31,9 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 state.history.began_ms = now_ms;
             }
         }
+    }
+    if state.rules >= COMPARISONS {
+        state.history.clock.note_lag(now_ms);
     }
     if state.history.began_ms == 0 || now_ms.saturating_add(MAX_SKEW_MS) < state.history.clock_ms {
         restart(state, now_ms, WENT_BACK);

@@ -1,11 +1,11 @@
 //! The golden image of feature version 20: a standby's comparisons, the rotation of scheduled drills, an account's default
-//! variables, and a table's origin.
+//! variables, a table's origin, and a lag of the clock.
 
 use super::migrations::sample_with_standby;
 use super::*;
 use coffer_fe_meta::account::AccountName;
 use coffer_fe_meta::catalog::migration::Comparison;
-use coffer_fe_meta::command::{Extension, MigrationChange};
+use coffer_fe_meta::command::{Command, Extension, MigrationChange, UndoChange};
 
 fn sample_with_comparisons() -> State {
     let mut state = sample_with_standby();
@@ -29,6 +29,10 @@ fn sample_with_comparisons() -> State {
     apply(&mut state, &dialect.at(710)).into_result().unwrap();
     let table = *state.databases[&db].tables.keys().next().unwrap();
     state.resilience.table_origins.insert(table, u64::MAX - 1);
+    for now_ms in [9_000, 3_000] {
+        let command = Box::new(Command::Undo(UndoChange::Expire));
+        apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
+    }
     state
 }
 
@@ -42,6 +46,7 @@ fn images_of_rules_20_are_read() {
         state.extensions().migrations.standbys[&db].partitions.values().find_map(|one| one.compared.as_ref());
     assert_eq!(compared.unwrap().differences, "rows");
     assert_eq!(state.extensions().drilled[&db].values().next().unwrap().rotation.next_bucket, 7);
+    assert_eq!(state.history.clock().end_of_lag(5_000), Some(10_000));
     assert_eq!(state, sample_with_comparisons());
 }
 

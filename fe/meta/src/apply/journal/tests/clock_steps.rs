@@ -40,6 +40,25 @@ fn the_present_includes_commits_while_the_clock_is_behind_the_log() {
 }
 
 #[test]
+fn a_lag_is_remembered_after_its_commits_have_expired() {
+    let mut sample = started();
+    for now_ms in [START + 300_000, START + 299_000] {
+        load(&mut sample, "p1", now_ms);
+    }
+    assert_eq!(sample.state.history.clock().end_of_lag(START + 299_500), None, "a second is no lag");
+    for now_ms in [START + 10_000, START + 20_000] {
+        load(&mut sample, "p1", now_ms);
+    }
+    let newest_ms = times(&sample)[0];
+    (1..30).for_each(|step| load(&mut sample, "p1", START + step * 500_000));
+    assert!(!times(&sample).contains(&newest_ms));
+    let clock = sample.state.history.clock();
+    let end_ms = clock.end_of_lag(START + 15_000).unwrap();
+    assert!((newest_ms..newest_ms + 2_000).contains(&end_ms));
+    assert_eq!([START + 9_000, end_ms].map(|ms| clock.end_of_lag(ms)), [None, None]);
+}
+
+#[test]
 fn a_backup_lies_strictly_between_the_commits_of_its_millisecond() {
     let mut sample = started();
     load(&mut sample, "p1", START);
