@@ -63,6 +63,9 @@ const ACTIVITIES: [(Activity, &str); 13] = [
     (Activity::Log, "log"),
 ];
 
+/// Ends the `task_id` of an upload for which users are waiting. Older backends ignore it.
+pub const URGENT_TASK_SUFFIX: &str = "/urgent";
+
 impl Activity {
     /// Makes this the [current](Activity::current) activity of `work`. Tasks that it spawns do not inherit it.
     pub fn scope<F: Future>(self, work: F) -> impl Future<Output = F::Output> {

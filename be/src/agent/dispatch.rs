@@ -9,7 +9,7 @@ use crate::{repair, snapshot, transfer};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::{Error, ErrorKind, Result, background};
-use coffer_store::requests::Activity;
+use coffer_store::requests::{Activity, URGENT_TASK_SUFFIX};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -118,9 +118,13 @@ pub fn superseded_prefixes(work: &Work) -> Vec<String> {
 }
 
 /// Whether the task runs at a low priority. A restore does not, unless it is a drill's, because users are waiting for it.
+/// Nor does the last upload of a cutover.
 fn yields_to_users(work: &Work) -> bool {
     match work {
-        Work::Upload(_) | Work::CheckPacks(_) => true,
+        Work::Upload(work) => {
+            !work.storage.as_ref().is_some_and(|storage| storage.task_id.ends_with(URGENT_TASK_SUFFIX))
+        }
+        Work::CheckPacks(_) => true,
         Work::Download(work) => {
             work.storage.as_ref().is_some_and(|storage| Activity::of_task(&storage.task_id) == Activity::Drill)
         }
@@ -234,6 +238,16 @@ mod tests {
         let error = run(&ctx, too_much()).await.unwrap_err();
         assert!(error.kind() == ErrorKind::Unavailable && error.message().contains("/a"), "{error}");
         assert_eq!(run(&ctx, too_much()).await.unwrap_err().kind(), ErrorKind::NoSpace);
+    }
+
+    #[test]
+    fn an_upload_yields_to_users_unless_it_is_urgent() {
+        let upload = |task_id: String| {
+            let storage = Some(coffer_proto::v1::StorageSpec { task_id, ..Default::default() });
+            Work::Upload(coffer_proto::v1::UploadSnapshot { storage, ..Default::default() })
+        };
+        assert!(yields_to_users(&upload("upload/7/1".to_owned())));
+        assert!(!yields_to_users(&upload(format!("upload/7/1{URGENT_TASK_SUFFIX}"))));
     }
 
     #[test]

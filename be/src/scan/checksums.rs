@@ -144,7 +144,6 @@ impl ChecksumService {
                 return Err(Error::cancelled("the caller has gone"));
             }
             self.metrics.scan_rows.inc_by(batch.num_rows() as u64);
-            crate::throttle::admit(batch.get_array_memory_size() as u64);
             sums.add(&Sums::of(&batch, wanted.scan.row_columns as usize).map_err(from_arrow)?);
         }
         Ok(sums)

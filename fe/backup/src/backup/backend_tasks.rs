@@ -4,16 +4,19 @@ use super::leased_bases::LeasedBases;
 use crate::job::action::{Fact, Key, Task};
 use crate::job::limits;
 use crate::job_context::{JobContext, failures, gone, unexpected};
+use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::ManifestPart;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
-use coffer_proto::ids::{BackendId, TabletId};
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{BackendId, JobId, TabletId};
 use coffer_proto::v1;
 use coffer_proto::v1::pace_client::PaceClient;
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::requests::URGENT_TASK_SUFFIX;
 use futures::FutureExt;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
@@ -58,13 +61,16 @@ pub(super) async fn upload(
     task: &Task,
 ) -> Result<Fact> {
     let job = runner.id;
-    let find = |state: &coffer_fe_meta::state::State| {
+    let find = |state: &State| {
         let job = state.backups.get(&job)?;
         Some((job.repository, job.label.clone(), job.timestamp.clone(), job.pack_prefix.clone()))
     };
     let (repository, label, timestamp, pack_prefix) = runner.context.meta.view(find).ok_or_else(|| gone(job))?;
     let reuse = bases.get(runner).await?.map(|bases| bases.reuse(&task.tablets));
-    let (storage, name) = runner.storage(task.key, repository, backend)?;
+    let (mut storage, name) = runner.storage(task.key, repository, backend)?;
+    if runner.context.meta.view(|state| is_in_write_pause(state, job)) {
+        storage.task_id.push_str(URGENT_TASK_SUFFIX);
+    }
     let step_bytes = runner.context.meta.view(|state| limits::step_bytes(state, job, |limits| limits.upload, now_ms()));
     let work = Work::Upload(v1::UploadSnapshot {
         job_id: job.0,
@@ -94,6 +100,12 @@ pub(super) async fn upload(
         })),
         other => Err(unexpected(backend, "UploadSnapshot", other.as_ref())),
     }
+}
+
+/// Whether the job is the last pass of a cutover, for which the database's writers are waiting.
+fn is_in_write_pause(state: &State, job: JobId) -> bool {
+    let pass = state.backups.get(&job).filter(|job| job.is_for_migration());
+    pass.and_then(|job| state.databases.get(&job.db)).is_some_and(Database::is_read_only)
 }
 
 /// Keeps asking whether the backend holds its uploads back.
