@@ -24,9 +24,11 @@ CORE = [
     Section("s3", S3, "s3", True),
     Section("s3-direct", f"{S3} --direct", "s3", True),
     Section("s3-latency", f"{S3} --latency 30 --connection-rate 20MiB", "s3", True),
+    Section("s3-one-tablet", f"{S3} --buckets 1 --latency 100 --connection-rate 20MiB", "s3", True),
     Section("hdfs", f"{BIG} 1GiB --rounds 5 --peers rclone", "hdfs", True),
     Section("local-broker", f"{BIG} 1GiB --rounds 5 --peers cp,rclone", "local", True),
     Section("users", "tests/bench/impact users --rounds 5"),
+    Section("users-other-storage", "tests/bench/impact users --rounds 5 --storage /dev/shm"),
     Section("scale", "tests/bench/impact scale"),
     Section("unchanged", f"{SCENARIOS} unchanged --tablet-files 4", "local"),
     Section("one-percent", f"{SCENARIOS} one-percent --rounds 5 --peers restic", "s3"),
@@ -48,5 +50,6 @@ ALL = [
     Section("fleet-site-b", "tests/bench/fleet aged --site B --phases status restore-one restore-all --sources safe"),
     Section("fleet-site-c", "tests/bench/fleet aged --site C --lock --scale 100 10 --phases run one-row restore-one --sources safe"),
     Section("fleet-site-c-pass", "tests/bench/fleet aged --site C --scale 100 --phases verification"),
+    Section("tablet", "tests/bench/recovery tablet"),
     Section("resume", "tests/bench/recovery resume"),
 ]

@@ -154,12 +154,12 @@ def summarize(results: dict[str, list[tuple[Cost, Cost, int]]]) -> None:
 def run(site: Site, args: argparse.Namespace) -> None:
     site.timeout_s = 3600
     with (
-        seaweed.start(site, args.peers) as (buckets, server),
+        seaweed.start(site, args.peers) as server,
         site.repository() as unused,
         site.cluster(unused, broker=True, attach=False) as cluster,
         Session(str(site.work / "clickhouse")) as clickhouse,
     ):
-        sides = Sides(cluster, clickhouse, buckets, server)
+        sides = Sides(cluster, clickhouse, server.buckets, server.pid)
         version = sides.query("SELECT version()").strip('"')
         print(f"== lineitem: TPC-H at scale {args.scale:g} beside ClickHouse {version}, on SeaweedFS, median of {args.rounds}", flush=True)
         sides.load(args.scale)
@@ -172,6 +172,8 @@ def run(site: Site, args: argparse.Namespace) -> None:
         for number in range(args.rounds):
             # Each round has another order, so that nobody always follows the same side's writes.
             for side, turn in turns[number % len(turns) :] + turns[: number % len(turns)]:
-                results[side].append(turn(f"round{number}"))
+                server.vacuum()
+                results[side].append(costs := turn(f"round{number}"))
+                report.figure(f"round {number + 1}, {side}", f"backup {costs[0].seconds:.1f} s, restore {costs[1].seconds:.1f} s")
     site.peaks_mib = {program: mib for program, mib in site.peaks_mib.items() if "transfers" in program}
     summarize(results)

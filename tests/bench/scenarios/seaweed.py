@@ -6,8 +6,10 @@ import secrets
 import socket
 import subprocess
 import time
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 import storage
 from launcher import HOST
@@ -18,9 +20,19 @@ from .cluster import Site, require
 READY_S = 120
 
 
+class Server(NamedTuple):
+    buckets: Buckets
+    pid: int
+    master_port: int
+
+    def vacuum(self) -> None:
+        """Frees the space of deleted objects, which the server would do only much later."""
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        opener.open(f"http://{HOST}:{self.master_port}/vol/vacuum?garbageThreshold=0.01").close()
+
+
 @contextlib.contextmanager
-def start(site: Site, peers: Path) -> Iterator[tuple[Buckets, int]]:
-    """Yields the bucket's clients, and the server's process id."""
+def start(site: Site, peers: Path) -> Iterator[Server]:
     storage.script("peers", peers)
     require((peers / "bin/weed").exists(), "SeaweedFS is missing: install micromamba, so that tests/servers/peers can fetch it")
     home, key, secret = site.work / "seaweed", secrets.token_hex(8), secrets.token_hex(16)
@@ -40,7 +52,7 @@ def start(site: Site, peers: Path) -> Iterator[tuple[Buckets, int]]:
             login = {"": f"http://{HOST}:{ports['s3.port']}", "_KEY": key, "_SECRET": secret}
             buckets = Buckets({f"COFFER_TEST_S3{name}": value for name, value in login.items()}, peers / "bin", site.work)
             buckets.s5cmd("mb", f"s3://{SOURCE}")
-            yield buckets, server.pid
+            yield Server(buckets, server.pid, ports["master.port"])
         finally:
             server.kill()
 
