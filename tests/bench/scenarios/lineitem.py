@@ -170,9 +170,10 @@ def run(site: Site, args: argparse.Namespace) -> None:
         turns += [(f"s5cmd with {workers} workers", functools.partial(sides.s5cmd, workers=workers)) for workers in S5CMD_WORKERS]
         results: dict[str, list[tuple[Cost, Cost, int]]] = {side: [] for side, _ in turns}
         for number in range(args.rounds):
+            if number:
+                server.vacuum()
             # Each round has another order, so that nobody always follows the same side's writes.
             for side, turn in turns[number % len(turns) :] + turns[: number % len(turns)]:
-                server.vacuum()
                 results[side].append(costs := turn(f"round{number}"))
                 report.figure(f"round {number + 1}, {side}", f"backup {costs[0].seconds:.1f} s, restore {costs[1].seconds:.1f} s")
     site.peaks_mib = {program: mib for program, mib in site.peaks_mib.items() if "transfers" in program}

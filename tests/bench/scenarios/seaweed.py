@@ -26,7 +26,7 @@ class Server(NamedTuple):
     master_port: int
 
     def vacuum(self) -> None:
-        """Frees the space of deleted objects, which the server would do only much later."""
+        """Frees the space of deleted objects, which the server would do only much later. It can take minutes."""
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         opener.open(f"http://{HOST}:{self.master_port}/vol/vacuum?garbageThreshold=0.01").close()
 
