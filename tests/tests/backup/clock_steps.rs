@@ -63,6 +63,7 @@ async fn a_restore_names_the_commits_that_a_clock_dated_later_also_after_it_has_
     let warnings = sql.table("SHOW WARNINGS").await?.concat().concat();
     sql.job_finished("SHOW RESTORE FROM past").await?;
     let (_, advice) = warnings.split_once(WENT_BACK).context(warnings.clone())?;
+    ensure!(advice.contains("together with all others"), "{advice}");
     moment.time = advice.split('"').nth(1).context("the time to use")?.to_owned();
     db.check_moments(&site, &[moment]).await
 }

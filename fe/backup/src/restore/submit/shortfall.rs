@@ -41,13 +41,18 @@ fn went_back(carry: &str, dated_ms: u64) -> String {
     )
 }
 
+/// The commits of a lag cannot be told apart by the time at which they were made.
+fn lagged(end_ms: u64) -> String {
+    format!("{}, together with all others made up to that later time", went_back("may carry", end_ms))
+}
+
 impl Shortfall<'_> {
     /// The job's warnings.
     pub(super) fn judge(&self) -> Result<Vec<String>> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
         warnings.extend(self.judge_clock()?);
-        warnings.extend(self.end_of_lag().map(|ms| went_back("may carry", ms)));
+        warnings.extend(self.end_of_lag().map(lagged));
         let shortfall = match self.archived {
             _ if self.until_ms == Some(self.at_ms()) => None,
             Some(located) => self.judge_range(located)?,
@@ -75,7 +80,7 @@ impl Shortfall<'_> {
             )));
         }
         if let Some(ms) = self.end_of_lag() {
-            let (database, why) = (&self.point.database, went_back("may carry", ms));
+            let (database, why) = (&self.point.database, lagged(ms));
             return Err(Error::conflict(format!("Cannot restore database '{database}' exactly to that time: {why}")));
         }
         let is_last = self.archived.is_some_and(|located| located.ending == Ending::LastRecord);
