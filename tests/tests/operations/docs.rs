@@ -90,6 +90,12 @@ fn fenced(text: &str) -> Vec<(String, String)> {
     blocks.map(|(fence, body)| (fence.trim().to_owned(), body.to_owned())).collect()
 }
 
+/// Whether a block needs more than the fixture, or cannot be run. `tests/manual/examples/elsewhere.py` lists the blocks
+/// that this file runs, and `tests/manual/test_examples.py` accounts for all others.
+fn is_left_out(fence: &str) -> bool {
+    fence.contains(" needs: ") || fence.contains(" not-run: ")
+}
+
 async fn run(cluster: &Cluster, root: &mut Sql, fence: &str, statement: &str, timestamp: &str) -> Outcome {
     let mut other = cluster.sql();
     let connection = other.scalar("SELECT connection_id()").await?;
@@ -149,8 +155,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
         for (fence, body) in blocks(&text) {
             let outcome = match fence.as_str() {
                 "sh" => shell(&cluster, &body).await,
-                // `sql parse` examples need storage or nodes that this cluster lacks; other tests cover them.
-                "sql parse" => continue,
+                other if is_left_out(other) => continue,
                 _ => {
                     let mut outcome = Ok(());
                     for statement in body.split(";\n").map(str::trim).filter(|statement| !statement.is_empty()) {
@@ -189,9 +194,9 @@ async fn the_examples_of_the_task_pages_work() -> Outcome {
     Ok(())
 }
 
-/// The SQL statements of a page, each with its code block's language tag. Skips `sql parse` blocks.
+/// The SQL statements of a page, each with its code block's language tag. Skips the blocks that are left out.
 fn statements(text: &str) -> Vec<(String, String)> {
-    let blocks = fenced(text).into_iter().filter(|(fence, _)| fence.starts_with("sql") && fence != "sql parse");
+    let blocks = fenced(text).into_iter().filter(|(fence, _)| fence.starts_with("sql") && !is_left_out(fence));
     let split = |(fence, body): (String, String)| {
         let lines: Vec<&str> = body.lines().filter_map(|line| line.split(" -- ").next()).collect();
         let script = lines.join("\n").replace("\\G", ";");
@@ -335,7 +340,7 @@ async fn the_examples_for_s3_work() -> Outcome {
     let (place, mut count) = (s3.place(&s3.bucket, "-docs"), 0);
     for page in ["create-repository.md", "alter-repository.md"] {
         let text = std::fs::read_to_string(docs().join("sql").join(page))?;
-        let far = blocks(&text).into_iter().filter(|(fence, _)| fence == "sql parse");
+        let far = blocks(&text).into_iter().filter(|(fence, _)| fence.starts_with("sql needs: "));
         for statement in far.flat_map(|(_, body)| body.split(";\n").map(str::to_owned).collect::<Vec<_>>()) {
             if statement.contains("s3.") {
                 let statement = statement
