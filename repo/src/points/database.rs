@@ -104,9 +104,15 @@ impl DatabasePoints {
         self.shortened_segments().next().is_some()
     }
 
-    /// The segments that end at an unreadable record. One that this cluster is writing is reported as a gap instead.
+    /// The segments that end at an unreadable record. One that this cluster is writing is reported as a gap instead, unless
+    /// the schedule's next snapshot already exists: the archive then has no gap, although its next segment is not open yet.
     pub(super) fn shortened_segments(&self) -> impl Iterator<Item = &Surveyed> {
-        self.segments.iter().filter(|one| one.unreadable.is_some() && !one.is_open)
+        let is_superseded = |one: &Surveyed| {
+            let head = &one.segment.head;
+            let mut later = self.points.iter().filter(|point| !point.is_range() && point.start_ms > head.start_ms);
+            later.any(|point| point.schedule.as_ref().is_some_and(|tag| tag.id == head.schedule_id))
+        };
+        self.segments.iter().filter(move |one| one.unreadable.is_some() && (!one.is_open || is_superseded(one)))
     }
 
     /// Whether a drill has found wrong rows in any of its snapshots.

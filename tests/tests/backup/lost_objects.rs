@@ -55,7 +55,10 @@ async fn a_missing_record_is_reported_although_the_storage_fails_when_it_is_rech
     db.moments(&["DELETE FROM t WHERE k < 5"]).await?;
     settle(&db).await?;
     let record = db.files("archive").into_iter().find(|path| path.ends_with("records/0000000001")).unwrap();
-    run(&mut db).await?;
+    // The run's own segment is not opened until the next interval, so the damaged one is still being written.
+    db.run("ALTER BACKUP SCHEDULE d SET PROPERTIES ('continuous' = '1 HOUR')").await?;
+    db.run_schedule().await?;
+    assert_eq!(db.files("archive").iter().filter(|path| path.ends_with("records/0000000000")).count(), 1);
     std::fs::remove_file(&record)?;
     // A listing skips the link, but reading it fails.
     std::os::unix::fs::symlink(&record, &record)?;
