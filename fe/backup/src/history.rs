@@ -35,9 +35,10 @@ impl Duty for Journal {
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Chore>) {
         let (clock, has_clock) = (state.history.clock(), state.rules >= feature_version::RECOVERY_POINTS);
+        let has_lag = state.rules >= feature_version::COMPARISONS && clock.has_unknown_lag(plan.now_ms());
         if plan.has_waited(&Chore::Expire, EXPIRY_INTERVAL) && state.needs_expiry(plan.now_ms()) {
             plan.start(Chore::Expire);
-        } else if has_clock && (plan.has_reached(clock.next_tick_ms()) || clock.needs_tick(plan.now_ms())) {
+        } else if has_lag || has_clock && (plan.has_reached(clock.next_tick_ms()) || clock.needs_tick(plan.now_ms())) {
             plan.start(Chore::LogTime);
         }
     }

@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::feature_version;
 use crate::state::State;
 use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
+use coffer_stdx::time::Lag;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How far ahead of this frontend's clock a time may be. A time without a fraction includes its whole second.
@@ -44,6 +45,13 @@ impl State {
                 exact_time(earliest_ms)
             ));
         }
+        if let Some(dated_ms) = self.postdated_change(database.id, table.id, at_ms) {
+            return refuse(&format!(
+                "the clock went back, so changes made by that time may carry later ones. Use AS OF \"{}\" to include them, \
+                 or another time from SHOW HISTORY",
+                exact_time(dated_ms)
+            ));
+        }
         let mut past = table.clone();
         for entry in self.changes_of(database.id, table.id).take_while(|entry| entry.at_ms > at_ms) {
             entry.of_table(table.id).for_each(|previous| previous.revert_partition(&mut past.partitions));
@@ -65,6 +73,20 @@ impl State {
         }
         let made = later().find(|entry| entry.at_ms > now_ms && entry.at_ms.saturating_sub(entry.ahead_ms) <= at_ms);
         made.map_or(at_ms, |entry| entry.at_ms)
+    }
+
+    /// The time of the table's last change that may have been made by `at_ms`, but is dated later because of a lag.
+    fn postdated_change(&self, db: DbId, table: TableId, at_ms: u64) -> Option<u64> {
+        let until_ms =
+            Lag::including_time(self.history.clock.lags(), at_ms).filter(|_| !self.names_change(db, at_ms))?;
+        self.changes_of(db, table).map(|entry| entry.at_ms).find(|ms| *ms <= until_ms).filter(|ms| *ms > at_ms)
+    }
+
+    /// Whether SHOW HISTORY prints `at_ms` as the time of one of the database's changes, or as the moment before it. Such
+    /// a time means a place in the log, whatever the clock showed.
+    pub fn names_change(&self, db: DbId, at_ms: u64) -> bool {
+        let entries = self.history.journal(db).into_iter().flat_map(|journal| journal.entries.values().rev());
+        entries.take_while(|entry| entry.at_ms >= at_ms).any(|entry| entry.at_ms <= at_ms + 1)
     }
 
     /// The earliest time at which the table can be read.

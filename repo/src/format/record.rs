@@ -6,6 +6,7 @@ use crate::format::info::{is_default, to_json};
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::manifest::TabletRecord;
 use crate::format::meta::{PartitionMeta, TableMeta, ViewMeta};
+use coffer_stdx::time::Lag;
 use coffer_stdx::{Error, Result};
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -173,6 +174,9 @@ pub struct Record {
     /// The sum of [`Record::items`] over the segment's earlier records, if the writer has counted them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub earlier_items: Option<u64>,
+    /// All lags of the cluster's clock that it knew of when it wrote the record.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lags: Vec<Lag>,
     /// The rowsets and DELETEs that the changes added to each tablet.
     #[serde(skip)]
     pub tablets: Vec<TabletRecord>,
@@ -198,6 +202,7 @@ impl Record {
             next_ids: BTreeMap::new(),
             origins: BTreeMap::new(),
             earlier_items: None,
+            lags: Vec::new(),
             tablets: Vec::new(),
         }
     }
@@ -256,5 +261,13 @@ mod tests {
         let (record, _) = Record::decode(include_bytes!("../../tests/data/records/counted"), "fixture").unwrap();
         assert_eq!((record.number, record.earlier_items, record.items()), (3, Some(2), 1));
         assert_eq!(Record::decode(&record.encode().unwrap().0, "copy").unwrap().0.earlier_items, Some(2));
+    }
+
+    #[test]
+    fn lags_are_read_and_written_as_their_fixture_has_them() {
+        let (record, _) = Record::decode(include_bytes!("../../tests/data/records/lagged"), "fixture").unwrap();
+        let lag = Lag::new(1_000, 4_000).merge(Lag::new(7_000, 9_000));
+        assert_eq!((record.number, &record.lags[..]), (3, &[lag][..]));
+        assert_eq!(Record::decode(&record.encode().unwrap().0, "copy").unwrap().0, record);
     }
 }

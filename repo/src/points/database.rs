@@ -7,6 +7,7 @@ use crate::archive::segment::Damage;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::verdict::{DamageKind, stored};
 use crate::view::list::Listed;
+use coffer_stdx::time::Lag;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -113,6 +114,11 @@ impl DatabasePoints {
             later.any(|point| point.schedule.as_ref().is_some_and(|tag| tag.id == head.schedule_id))
         };
         self.segments.iter().filter(move |one| one.unreadable.is_some() && (!one.is_open || is_superseded(one)))
+    }
+
+    /// The periods in which the source cluster's clock was behind its log, as far as the archive has recorded them.
+    pub fn lags(&self) -> impl Iterator<Item = &Lag> {
+        self.segments.iter().flat_map(|one| &one.lags)
     }
 
     /// Whether a drill has found wrong rows in any of its snapshots.

@@ -6,6 +6,7 @@ use crate::archive::{Ending, MAX_REPLAYED_ITEMS};
 use crate::format::info::ScheduleTag;
 use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::summary::LostPartitions;
+use coffer_stdx::time::Lag;
 use std::collections::BTreeMap;
 
 /// An instant or a period to which one database can be restored under one name.
@@ -204,6 +205,8 @@ pub(super) struct Surveyed {
     pub(super) base: Base,
     pub(super) read: Read,
     pub(super) load: Load,
+    /// From the last record that was read.
+    pub(super) lags: Box<[Lag]>,
 }
 
 impl Surveyed {
@@ -220,6 +223,7 @@ impl Surveyed {
             base,
             read: Read::Nothing,
             load: Load::default(),
+            lags: Box::default(),
         }
     }
 

@@ -5,6 +5,7 @@ use crate::archive::segment::unless_outage;
 use crate::format::record::Record;
 use crate::repository::Repository;
 use coffer_stdx::Result;
+use coffer_stdx::time::Lag;
 use futures::StreamExt;
 use std::collections::BTreeMap;
 
@@ -19,7 +20,10 @@ impl Repository {
         // Most segments of an idle database are like this, and need no listing.
         if segment.is_closed && segment.known_last == 0 {
             let (first, damage) = futures::join!(self.read_record(id, 0), self.segment_damage(id));
-            if unless_outage(first)?.is_ok() && damage?.is_none() {
+            if let Ok((record, _)) = unless_outage(first)?
+                && damage?.is_none()
+            {
+                one.lags = lags_in(&record, &one);
                 return Ok(Some(one));
             }
         }
@@ -66,7 +70,7 @@ impl Repository {
     async fn end_of_record(&self, one: &mut Surveyed, number: u64) -> Result<Option<u64>> {
         let read = unless_outage(self.read_record(one.segment.head.id, number).await)?;
         match &read {
-            Ok((record, _)) => one.load = load_up_to(record),
+            Ok((record, _)) => (one.load, one.lags) = (load_up_to(record), lags_in(record, one)),
             Err(error) => (one.records, one.unreadable) = (number, Some(error.to_string())),
         }
         Ok(read.ok().map(|(record, _)| record.until_ms()))
@@ -107,6 +111,16 @@ impl Repository {
 
 pub(super) fn renames_in(record: &Record) -> Vec<(u64, String)> {
     record.changes.iter().filter_map(|change| Some((change.at_ms, change.database.clone()?))).collect()
+}
+
+/// Every record repeats the earlier lags. To save memory, only the last segment of a timeline keeps those from before its start.
+fn lags_in(record: &Record, one: &Surveyed) -> Box<[Lag]> {
+    record
+        .lags
+        .iter()
+        .copied()
+        .filter(|lag| !one.segment.is_closed || lag.end_ms >= one.segment.head.start_ms)
+        .collect()
 }
 
 fn load_up_to(record: &Record) -> Load {

@@ -1,6 +1,7 @@
 //! Restores by time after the cluster's clock has stepped.
 
-use crate::incremental_support::{Site, TIMEOUT};
+use crate::incremental_support::{Database, Site, TIMEOUT};
+use crate::undo_support::Moment;
 use anyhow::{Context, Result, ensure};
 use coffer_tests::{Cluster, Outcome, eventually};
 use tempfile::NamedTempFile;
@@ -38,9 +39,28 @@ impl FakeClock {
     }
 }
 
+const WENT_BACK: &str = "the clock went back";
+
+/// The time that a message about a clock advises.
+fn advised(message: &str) -> Result<String> {
+    let (_, advice) = message.split_once(WENT_BACK).with_context(|| format!("no advice in '{message}'"))?;
+    Ok(advice.split('"').nth(1).context("the time to use")?.to_owned())
+}
+
+/// Checks that a restore to `moment` on `site` is not exact and warns, and that the time which it names has the moment's rows.
+async fn check_restore_warns(db: &Database<'_>, site: &Site, moment: &Moment) -> Outcome {
+    let (mut sql, restore) = (site.cluster.sql(), db.restore_to(&moment.time));
+    sql.run("DROP DATABASE IF EXISTS past FORCE").await?;
+    let refusal = sql.error(&restore.replace("PROPERTIES (", "PROPERTIES ('exact' = 'true', ")).await?.message;
+    sql.run(&restore).await?;
+    let time = advised(&sql.table("SHOW WARNINGS").await?.concat().concat())?;
+    sql.job_finished("SHOW RESTORE FROM past").await?;
+    assert_eq!(advised(&refusal)?, time);
+    db.check_moments(site, &[Moment { time, rows: moment.rows.clone() }]).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_names_the_commits_that_a_clock_dated_later_also_after_it_has_caught_up() -> Outcome {
-    const WENT_BACK: &str = "the clock went back";
+async fn any_cluster_names_the_commits_that_a_clock_dated_later_also_after_it_has_caught_up() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
     let mut db = site.database("d").await?;
     db.load("t", 1).await?;
@@ -49,21 +69,20 @@ async fn a_restore_names_the_commits_that_a_clock_dated_later_also_after_it_has_
     db.load("t", 1).await?;
     clock.lead_by(&site, 0).await?;
     db.load("t", 1).await?;
-    let mut moment = db.moment().await?;
+    let (moment, count) = (db.moment().await?, db.sql().scalar("SELECT count(*) FROM t").await?);
     db.wait_for_archive().await?;
-    let restore = db.restore_to(&moment.time);
-    db.check_refused(&restore, WENT_BACK).await?;
+    db.check_refused(&db.restore_to(&moment.time), WENT_BACK).await?;
 
     clock.lead_by(&site, 300).await?;
+    let count_at = |time: &str| format!("SELECT count(*) FROM t FOR TIME AS OF '{time}'");
+    let refusal = db.check_refused(&count_at(&moment.time), WENT_BACK).await?;
+    assert_eq!(db.sql().scalar(&count_at(&advised(&refusal)?)).await?, count);
+
     db.run("ALTER DATABASE d SET PROPERTIES ('history_retention' = '0')").await?;
     db.wait_for_archive().await?;
-    db.check_refused(&restore.replace("PROPERTIES (", "PROPERTIES ('exact' = 'true', "), WENT_BACK).await?;
-    let mut sql = db.sql();
-    sql.run(&restore).await?;
-    let warnings = sql.table("SHOW WARNINGS").await?.concat().concat();
-    sql.job_finished("SHOW RESTORE FROM past").await?;
-    let (_, advice) = warnings.split_once(WENT_BACK).context(warnings.clone())?;
-    ensure!(advice.contains("together with all others"), "{advice}");
-    moment.time = advice.split('"').nth(1).context("the time to use")?.to_owned();
-    db.check_moments(&site, &[moment]).await
+    check_restore_warns(&db, &site, &moment).await?;
+
+    let other = site.peer().await?;
+    other.cluster.sql().run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
+    check_restore_warns(&db, &other, &moment).await
 }

@@ -46,8 +46,10 @@ pub(super) struct Span {
 pub(super) fn next(state: &State, schedule: &Schedule, db: DbId, archive: &Archive) -> Result<Option<Batch>> {
     let previous = archive.segment.as_ref().map(segments::last_record).transpose()?;
     let empty = |anchor| {
-        segments::head(state, schedule, db, anchor).map(|head| Batch {
-            record: Record::after(previous, head),
+        let mut record = Record::after(previous, segments::head(state, schedule, db, anchor)?);
+        record.lags = state.history.clock().lags().to_vec();
+        Ok::<_, Error>(Batch {
+            record,
             spans: BTreeMap::new(),
             present: BTreeSet::new(),
             predecessors: BTreeMap::new(),

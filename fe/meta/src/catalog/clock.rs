@@ -2,7 +2,9 @@
 //!
 //! A jump forward looks like a shutdown. Either is *in doubt* for a day, during which nothing ages by it.
 
+use coffer_stdx::time::Lag;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::ops::Range;
 
 const DAY_MS: u64 = 86_400_000;
@@ -16,8 +18,10 @@ pub const LONG_STEP_MS: u64 = 14 * DAY_MS;
 const DOUBT_MS: u64 = DAY_MS;
 /// A reading that is further behind the highest one shows that the clock went back.
 const MIN_LAG_MS: u64 = 2_000;
-/// How many periods of lag are remembered.
+/// With more lags, the two oldest are merged.
 const MAX_LAGS: usize = 256;
+/// How many small jumps are remembered. The largest stay.
+const MAX_SMALL_JUMPS: usize = 16;
 
 /// Two consecutive readings that are far apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,10 +64,13 @@ pub struct Clock {
     pub setback: Option<Step>,
     /// The ids that were issued between the latest step back and the return from it.
     pub ids_while_behind: Range<u64>,
-    /// The latest periods in which the clock was behind the log, but too little for a step. The changes of such a period
-    /// carry times at its end. Empty before feature version 20.
+    /// The periods in which the clock went back, but too little for a step. Empty before feature version 20, as is the next.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    lags: Vec<Range<u64>>,
+    lags: Vec<Lag>,
+    /// The last day's intervals between readings that were too long for an idle leader, but too short for a jump. Each is
+    /// an outage, or the start of a lag.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    small_jumps: Vec<Step>,
 }
 
 /// What a reading means for the times recorded before it.
@@ -143,26 +150,52 @@ impl Clock {
         if has_stepped_back && at_ms > self.read_ms + MAX_SKEW_MS { self.read_ms } else { at_ms }
     }
 
-    /// If the clock showed `at_ms` while it was behind the log, a time that includes all changes of that period.
-    pub fn end_of_lag(&self, at_ms: u64) -> Option<u64> {
-        // The period's last change got its time after its reading was noted.
-        self.lags.iter().filter(|lag| lag.contains(&at_ms)).map(|lag| lag.end + 1_000).max()
+    /// The periods whose commits may carry later times, oldest first.
+    pub fn lags(&self) -> &[Lag] {
+        &self.lags
+    }
+
+    /// Whether the leader should log its time, because it shows a lag that the log does not know.
+    pub fn has_unknown_lag(&self, now_ms: u64) -> bool {
+        self.is_behind(now_ms) && Lag::including_time(self.lags.last(), now_ms).is_none()
+    }
+
+    fn is_behind(&self, now_ms: u64) -> bool {
+        now_ms + MIN_LAG_MS < self.read_ms
+    }
+
+    /// Call it before [`Clock::read`].
+    pub(crate) fn note_small_jump(&mut self, now_ms: u64) {
+        self.small_jumps.retain(|jump| now_ms < jump.to_ms + DOUBT_MS);
+        if (TICK_MS + MIN_LAG_MS..=MAX_SKEW_MS).contains(&now_ms.saturating_sub(self.read_ms)) && !self.is_unused() {
+            self.small_jumps.push(Step { from_ms: self.read_ms, to_ms: now_ms });
+            self.small_jumps.sort_by_key(|jump| Reverse(jump.size_ms()));
+            self.small_jumps.truncate(MAX_SMALL_JUMPS);
+        }
     }
 
     /// Call it after [`Clock::read`].
     pub(crate) fn note_lag(&mut self, now_ms: u64) {
-        if now_ms + MIN_LAG_MS >= self.read_ms {
+        if !self.is_behind(now_ms) {
             return;
         }
-        let end_ms = self.read_ms.max(self.issued_ms);
-        match self.lags.last_mut() {
-            Some(last) if last.start <= end_ms && now_ms <= last.end => {
-                *last = last.start.min(now_ms)..last.end.max(end_ms);
-            }
-            _ => self.lags.push(now_ms..end_ms),
+        // An idle leader may have looked at its clock only a tick after that went back.
+        let mut lag = Lag::new(now_ms.saturating_sub(TICK_MS), self.read_ms.max(self.issued_ms));
+        // If the clock had jumped ahead by as much, all commits since then are dated too late. The time between two
+        // readings, which may include a fail-over, makes that jump look larger and the step back smaller. A step of
+        // under a tick would match every short outage.
+        let back_ms = self.read_ms - now_ms;
+        let is_undone = |jump: &&Step| back_ms > TICK_MS && (back_ms..=back_ms + 3 * TICK_MS).contains(&jump.size_ms());
+        for jump in self.small_jumps.iter().filter(is_undone) {
+            lag = lag.merge(Lag::new(jump.from_ms, jump.to_ms));
         }
+        while let Some(last) = self.lags.pop_if(|last| lag.start_ms <= last.end_ms) {
+            lag = lag.merge(last);
+        }
+        self.lags.push(lag);
         if self.lags.len() > MAX_LAGS {
-            self.lags.remove(0);
+            let oldest = self.lags.remove(0);
+            self.lags[0] = self.lags[0].merge(oldest);
         }
     }
 
@@ -198,13 +231,16 @@ impl Clock {
     }
 
     fn step_back(&mut self, step: Step) -> Verdict {
+        self.small_jumps.clear();
+        self.lags.retain(|lag| lag.start_ms <= step.to_ms);
         let mut explained_ms = MAX_SKEW_MS;
         let first = self.jumps.iter().rposition(|jump| {
             explained_ms += if Some(*jump) == self.correction { 0 } else { jump.size_ms() };
             explained_ms >= step.size_ms()
         });
         let Some(first) = first else {
-            *self = Clock { read_ms: step.to_ms, setback: Some(step), ..Clock::default() };
+            let lags = std::mem::take(&mut self.lags);
+            *self = Clock { read_ms: step.to_ms, setback: Some(step), lags, ..Clock::default() };
             return Verdict::SetBack(Redating { undone: Vec::new(), step });
         };
         let (jump, redating) = (self.jumps[first], Redating { undone: self.jumps.split_off(first), step });

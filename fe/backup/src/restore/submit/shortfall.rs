@@ -12,6 +12,7 @@ use coffer_proto::ids::{DbId, RepositoryId, TableId};
 use coffer_repo::PackPrefix;
 use coffer_repo::archive::{Ending, Located};
 use coffer_repo::points::{DatabasePoints, RecoveryPoint};
+use coffer_stdx::time::Lag;
 use std::collections::BTreeSet;
 
 /// A commit that is dated further ahead of the clock shows that the clock went back.
@@ -52,7 +53,7 @@ impl Shortfall<'_> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
         warnings.extend(self.judge_clock()?);
-        warnings.extend(self.end_of_lag().map(lagged));
+        warnings.extend(self.after_lag().map(lagged));
         let shortfall = match self.archived {
             _ if self.until_ms == Some(self.at_ms()) => None,
             Some(located) => self.judge_range(located)?,
@@ -79,9 +80,11 @@ impl Shortfall<'_> {
                 self.point.database
             )));
         }
-        if let Some(ms) = self.end_of_lag() {
+        if let Some(ms) = self.after_lag() {
             let (database, why) = (&self.point.database, lagged(ms));
-            return Err(Error::conflict(format!("Cannot restore database '{database}' exactly to that time: {why}")));
+            return Err(Error::conflict(format!(
+                "Cannot restore database '{database}' exactly to that time: {why}, and leave out the property exact"
+            )));
         }
         let is_last = self.archived.is_some_and(|located| located.ending == Ending::LastRecord);
         let is_written = |archive: &Archive| {
@@ -347,11 +350,12 @@ impl Shortfall<'_> {
         tables.map(|table| self.asked.log_time(db, table.id, until_ms, self.now_ms)).max().filter(|ms| *ms > until_ms)
     }
 
-    /// A time that includes the commits which may have been made by the requested time, if the clock was then behind the
-    /// log. Unlike the journal, this is still known when those commits have expired from the history.
-    fn end_of_lag(&self) -> Option<u64> {
-        self.own()?;
-        self.asked.history.clock().end_of_lag(self.until_ms.filter(|ms| *ms != self.at_ms())?)
+    /// A time that includes the commits which may have been made by the requested time, if that lies in a lag of the clock.
+    /// The archive tells other clusters of the lags. The source also knows those since its last record.
+    fn after_lag(&self) -> Option<u64> {
+        let names_change = |ms: u64| ms == self.at_ms() || self.own().is_some_and(|db| self.asked.names_change(db, ms));
+        let logged = self.own().into_iter().flat_map(|_| self.asked.history.clock().lags());
+        Lag::including_time(self.database.lags().chain(logged), self.until_ms.filter(|ms| !names_change(*ms))?)
     }
 
     fn dating(&self) -> Dating<'_> {

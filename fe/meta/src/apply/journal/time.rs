@@ -11,6 +11,9 @@ const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 
 /// Records a reading of the leader's clock.
 pub(super) fn advance(state: &mut State, now_ms: u64) {
+    if state.rules >= COMPARISONS {
+        state.history.clock.note_small_jump(now_ms);
+    }
     if state.rules >= RECOVERY_POINTS {
         match state.history.clock.read(now_ms) {
             Verdict::Valid => {}

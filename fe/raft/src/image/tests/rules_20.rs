@@ -29,7 +29,7 @@ fn sample_with_comparisons() -> State {
     apply(&mut state, &dialect.at(710)).into_result().unwrap();
     let table = *state.databases[&db].tables.keys().next().unwrap();
     state.resilience.table_origins.insert(table, u64::MAX - 1);
-    for now_ms in [9_000, 3_000] {
+    for now_ms in [100_000, 300_000, 170_000] {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
     }
@@ -46,7 +46,8 @@ fn images_of_rules_20_are_read() {
         state.extensions().migrations.standbys[&db].partitions.values().find_map(|one| one.compared.as_ref());
     assert_eq!(compared.unwrap().differences, "rows");
     assert_eq!(state.extensions().drilled[&db].values().next().unwrap().rotation.next_bucket, 7);
-    assert_eq!(state.history.clock().end_of_lag(5_000), Some(10_000));
+    let lags = Vec::from_iter(state.history.clock().lags().iter().map(|lag| (lag.start_ms, lag.end_ms, lag.size_ms)));
+    assert_eq!(lags, [(100_000, 300_000, 200_000)]);
     assert_eq!(state, sample_with_comparisons());
 }
 

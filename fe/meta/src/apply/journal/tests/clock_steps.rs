@@ -1,6 +1,7 @@
 //! The times of changes and backups, and what expires, under bursts and wrong clocks.
 
 use super::*;
+use coffer_stdx::time::Lag;
 
 const DAY: u64 = 24 * HOUR;
 const FUTURE: u64 = START + 90 * DAY;
@@ -39,23 +40,76 @@ fn the_present_includes_commits_while_the_clock_is_behind_the_log() {
     assert_eq!(past(&sample, START + 2_000, START + 2_000).unwrap(), versions(sample.table()));
 }
 
+fn after_lag(sample: &Sample, at_ms: u64) -> Option<u64> {
+    Lag::including_time(sample.state.history.clock().lags(), at_ms)
+}
+
 #[test]
 fn a_lag_is_remembered_after_its_commits_have_expired() {
     let mut sample = started();
-    for now_ms in [START + 300_000, START + 299_000] {
+    for now_ms in (0..=10).map(|minute| START + minute * 60_000).chain([START + 599_000]) {
         load(&mut sample, "p1", now_ms);
     }
-    assert_eq!(sample.state.history.clock().end_of_lag(START + 299_500), None, "a second is no lag");
-    for now_ms in [START + 10_000, START + 20_000] {
+    assert_eq!(after_lag(&sample, START + 599_500), None, "a second is no lag");
+    for now_ms in [START + 310_000, START + 320_000] {
         load(&mut sample, "p1", now_ms);
     }
     let newest_ms = times(&sample)[0];
-    (1..30).for_each(|step| load(&mut sample, "p1", START + step * 500_000));
+    (2..30).for_each(|step| load(&mut sample, "p1", START + step * 500_000));
     assert!(!times(&sample).contains(&newest_ms));
-    let clock = sample.state.history.clock();
-    let end_ms = clock.end_of_lag(START + 15_000).unwrap();
+    let end_ms = after_lag(&sample, START + 315_000).unwrap();
     assert!((newest_ms..newest_ms + 2_000).contains(&end_ms));
-    assert_eq!([START + 9_000, end_ms].map(|ms| clock.end_of_lag(ms)), [None, None]);
+    assert_eq!([START + 249_000, end_ms].map(|ms| after_lag(&sample, ms)), [None, None]);
+}
+
+/// The leader looks at its clock once a minute, and that is five minutes ahead for half an hour.
+#[test]
+fn time_travel_has_the_commits_made_by_a_true_time_or_names_a_time_that_has_them() {
+    for seed in 0..20_u64 {
+        let (mut sample, mut made, mut now_ms) = (started(), Vec::new(), START);
+        for second in 1..3_000 {
+            let true_ms = START + second * 1_000;
+            now_ms = true_ms + if (200 + seed * 7..2_000 + seed * 13).contains(&second) { 300_000 } else { 0 };
+            let clock = sample.state.history.clock();
+            if second % (97 + seed * 20) == 0 {
+                load(&mut sample, "p1", now_ms);
+                made.push((true_ms + 500, versions(sample.table())));
+            } else if second % 60 == 0 && (clock.needs_tick(now_ms) || clock.has_unknown_lag(now_ms)) {
+                expire(&mut sample, now_ms);
+                assert!(
+                    !sample.state.history.clock().has_unknown_lag(now_ms),
+                    "the leader would log its time for ever"
+                );
+            }
+        }
+        let mut refused = 0;
+        for (at_ms, expected) in made {
+            match past(&sample, at_ms, now_ms) {
+                Ok(found) => assert_eq!(found, expected, "seed {seed}"),
+                Err(error) => {
+                    let named =
+                        |ms: &u64| error.to_string().contains(&format!("\"{}\"", crate::history::exact_time(*ms)));
+                    let advised_ms = times(&sample).into_iter().find(named).unwrap();
+                    assert!(past(&sample, advised_ms, now_ms).unwrap() >= expected, "seed {seed}");
+                    assert!(advised_ms <= at_ms + 422_000, "seed {seed}");
+                    refused += 1;
+                }
+            }
+        }
+        assert!(refused > 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn no_lag_is_forgotten_when_there_are_too_many() {
+    let mut sample = started();
+    let hours = || (1..400).map(|hour| START + hour * HOUR);
+    for now_ms in hours().flat_map(|ms| [ms, ms - 5_000]) {
+        expire(&mut sample, now_ms);
+    }
+    assert_eq!(sample.state.history.clock().lags().len(), 256);
+    assert!(hours().all(|ms| after_lag(&sample, ms - 3_000).is_some_and(|later_ms| later_ms > ms)));
+    assert_eq!(after_lag(&sample, START + 390 * HOUR + 1), None);
 }
 
 #[test]
