@@ -4,8 +4,8 @@ use super::leased_bases::LeasedBases;
 use crate::job::action::{Fact, Key, Task};
 use crate::job::limits;
 use crate::job_context::{JobContext, failures, gone, unexpected};
-use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::ManifestPart;
+use coffer_fe_meta::catalog::migration::Role;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
 use coffer_fe_meta::state::State;
@@ -105,7 +105,8 @@ pub(super) async fn upload(
 /// Whether the job is the last pass of a cutover, for which the database's writers are waiting.
 fn is_in_write_pause(state: &State, job: JobId) -> bool {
     let pass = state.backups.get(&job).filter(|job| job.is_for_migration());
-    pass.and_then(|job| state.databases.get(&job.db)).is_some_and(Database::is_read_only)
+    let database = pass.and_then(|job| state.databases.get(&job.db));
+    matches!(database.and_then(|one| Role::of(&one.properties)), Some(Role::Moving(_)))
 }
 
 /// Keeps asking whether the backend holds its uploads back.
@@ -150,4 +151,31 @@ pub(super) async fn unlink(runner: &JobContext, task: &Task) -> Result<Fact> {
 fn first_made(task: &Task, failures: &[(TabletId, Error)]) -> Option<TabletId> {
     let mut tablets = task.tablets.iter().map(|(tablet, _)| *tablet);
     tablets.find(|tablet| failures.iter().all(|(failed, _)| failed != tablet))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulation::World;
+    use coffer_fe_meta::catalog::database::READ_ONLY;
+    use coffer_fe_meta::catalog::migration::FOR_MIGRATION;
+
+    #[test]
+    fn only_a_migrations_backup_during_its_write_pause_is_urgent() {
+        let (read_only, paused) = ((READ_ONLY, "true"), ("cofferctl.cutover", "paused 7"));
+        for (is_pass, properties, expected) in [
+            (true, &[read_only, paused][..], true),
+            (true, &[read_only], false),
+            (true, &[], false),
+            (false, &[read_only, paused], false),
+        ] {
+            let World { mut state, job, .. } = World::backup();
+            let backup = state.backups.get_mut(&job).unwrap();
+            backup.db_properties.extend(is_pass.then(|| (FOR_MIGRATION.to_owned(), "0".to_owned())));
+            let db = backup.db;
+            let owned = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+            state.databases.get_mut(&db).unwrap().properties.extend(owned);
+            assert_eq!(is_in_write_pause(&state, job), expected, "{is_pass} {properties:?}");
+        }
+    }
 }
