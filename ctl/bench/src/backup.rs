@@ -36,7 +36,8 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
     let place =
         peers::PeerOptions { location: &args.storage.location, properties: &properties, peers_dir: &args.peers_dir };
     // Report missing tools before creating anything.
-    let peers = peers::find(&args.peers, &place)?;
+    let mut peers = peers::find(&args.peers, &place)?;
+    peers.iter_mut().for_each(|peer| peer.splits_files = args.compact);
     let up = UpArgs {
         dir: args.dir.clone(),
         frontends: 1,

@@ -109,6 +109,9 @@ async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
         stage.loader.load(Part { table, scale, part, parts, label: &label }, &bar).await?;
     }
     bar.finish_and_clear();
+    if stage.args.compact {
+        stage.session.query(&format!("ADMIN COMPACT TABLE {DATABASE}.{}", table.name())).await?;
+    }
     idle::wait_for_compaction(stage.state, stage.args.limit).await?;
     common::wait_for_stable_memory(stage.state).await;
     let tree = stage.link(table.name(), "big").await?;

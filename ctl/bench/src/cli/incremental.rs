@@ -20,7 +20,7 @@ pub(crate) enum Scenario {
     Restore,
     /// Repository size, backup time and restore time after many backups of 40 new rows each.
     SmallBackups,
-    /// Sequential storage requests of a small incremental backup; needs an S3 endpoint without TLS.
+    /// Sequential storage requests of a small incremental backup and of its restore; needs an S3 endpoint without TLS.
     RoundTrips,
     /// Requests and time of the console's first page of many snapshots.
     Console,
@@ -72,7 +72,7 @@ pub(crate) struct IncrementalArgs {
     /// restore: approximate size of one replica of the table.
     #[arg(long, default_value = "256MiB", value_parser = table_size)]
     pub(crate) restore_size: Size,
-    /// round-trips: print the requests of the median backup, and number those of its longest chain.
+    /// round-trips: print the requests of the median backup and restore, and number those of the longest chain.
     #[arg(long)]
     pub(crate) print_chain: bool,
     /// console: number of snapshots.

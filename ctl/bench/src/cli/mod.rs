@@ -128,6 +128,9 @@ pub(crate) struct BackupBenchArgs {
     /// Number of tablets in the table with big tablets.
     #[arg(long, default_value_t = 12)]
     pub(crate) buckets: u32,
+    /// Merge each big tablet into one file. s5cmd and rclone then use their parallel transfers for the parts of a file.
+    #[arg(long)]
+    pub(crate) compact: bool,
     /// Milliseconds that a local proxy adds to each round trip to S3, for Coffer and the other tools alike.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=1_000))]
     pub(crate) latency: u64,

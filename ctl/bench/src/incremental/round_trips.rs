@@ -1,6 +1,7 @@
-//! The sequential storage round trips of a small incremental backup, from the statement to FINISHED.
+//! The sequential storage round trips of a small incremental backup, from the statement to FINISHED, and those of its
+//! restore until the download starts.
 
-use super::stage::{CHAIN, Stage};
+use super::stage::{CHAIN, Stage, TABLE};
 use super::trace::{Request, Trace};
 use super::{data, observe};
 use crate::common::Target;
@@ -49,8 +50,31 @@ pub(super) async fn measure(stage: &mut Stage<'_>, trace: Option<&Trace>) -> Res
         print(requests, &chain);
     }
     report::times("BACKUP", &times);
-    report::figure("storage requests", &requests.len().to_string());
-    report::target("sequential round trips", chain.len() as f64, Target::AtMost(10.0));
+    report::figure("BACKUP, storage requests", &requests.len().to_string());
+    report::target("BACKUP, sequential round trips", chain.len() as f64, Target::AtMost(10.0));
+    measure_restore(stage, trace, &format!("run_{}", WARM_UP_BACKUPS + stage.args.rounds)).await
+}
+
+async fn measure_restore(stage: &mut Stage<'_>, trace: &Trace, label: &str) -> Result<()> {
+    let (expected, mut rounds) = (stage.fingerprint(TABLE).await?, Vec::new());
+    for _ in 0..stage.args.rounds {
+        observe::requests(stage).await?;
+        let begun = Instant::now();
+        stage.restore(CHAIN, label, Some(&expected)).await?;
+        let mut requests = trace.since(begun);
+        // A snapshot this small has no metadata in packs.
+        let download = requests.iter().find(|one| one.line.starts_with("GET ") && one.line.contains("/packs/"));
+        let start = download.ok_or_else(|| Error::invalid("the restore read no pack from s3.endpoint"))?.start;
+        requests.retain(|request| request.end <= start);
+        rounds.push(requests);
+    }
+    rounds.sort_by_cached_key(|requests| longest_chain(requests).len());
+    let requests = &rounds[rounds.len() / 2];
+    let chain = longest_chain(requests);
+    if stage.args.print_chain {
+        print(requests, &chain);
+    }
+    report::target("RESTORE, sequential round trips before the download", chain.len() as f64, Target::AtMost(5.0));
     Ok(())
 }
 

@@ -43,6 +43,8 @@ pub(crate) struct Peer {
     /// The storage location in the tool's syntax.
     location: String,
     arguments: Arguments,
+    /// Whether the files are so few that the tool should move several parts of each at a time.
+    pub(crate) splits_files: bool,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,7 @@ struct Call<'a> {
     /// The remote folder, including the location.
     remote: String,
     streams: usize,
+    splits_files: bool,
 }
 
 /// Set up the named tools for the location's storage type.
@@ -91,7 +94,9 @@ fn rclone(call: &Call<'_>) -> Vec<String> {
     };
     let transfers = call.streams.to_string();
     let options = ["copy", "--transfers", &transfers, "--checkers", &transfers];
-    options.into_iter().map(str::to_owned).chain(paths).collect()
+    let parts = ["--multi-thread-streams", &transfers, "--s3-upload-concurrency", &transfers];
+    let parts = parts.into_iter().chain(["--multi-thread-chunk-size=8M", "--s3-chunk-size=8M"]);
+    options.into_iter().chain(parts.filter(|_| call.splits_files)).map(str::to_owned).chain(paths).collect()
 }
 
 impl Peer {
@@ -126,7 +131,7 @@ impl Peer {
     /// Uploads the directory `local` to `folder`, or downloads `folder` into `local`. Returns the standard output.
     pub(crate) async fn call(&self, way: Direction, local: &Path, folder: &str, streams: usize) -> Result<String> {
         let local = std::path::absolute(local).context(|| local.display().to_string())?;
-        let call = Call { way, local: &local, remote: self.remote(folder), streams };
+        let call = Call { way, local: &local, remote: self.remote(folder), streams, splits_files: self.splits_files };
         if self.name == "cp" && streams > 1 {
             return local::parallel_cp(self, &call).await.map(|()| String::new());
         }

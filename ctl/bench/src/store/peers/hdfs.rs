@@ -25,7 +25,14 @@ pub(super) fn peer(name: &str, args: &PeerOptions<'_>) -> Result<Peer> {
     };
     let environment = environment.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let location = location.trim_end_matches('/').to_owned();
-    Ok(Peer { name: name.to_owned(), program: program(name, args)?, environment, location, arguments })
+    Ok(Peer {
+        name: name.to_owned(),
+        program: program(name, args)?,
+        environment,
+        location,
+        arguments,
+        splits_files: false,
+    })
 }
 
 /// Arguments for `hdfs dfs`. Hadoop caps the thread count `-t` at twice the number of processors.

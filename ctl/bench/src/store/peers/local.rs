@@ -20,6 +20,7 @@ pub(super) fn peer(name: &str, place: &PeerOptions<'_>) -> Result<Peer> {
         }
     };
     Ok(Peer {
+        splits_files: false,
         name: name.to_owned(),
         program: program(name, place)?,
         // restic requires a password. It need not be secret, because the data is generated.

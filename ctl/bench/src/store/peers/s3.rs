@@ -39,7 +39,7 @@ pub(super) fn peer(name: &str, args: &PeerOptions<'_>) -> Result<Peer> {
     ];
     let environment = environment.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
     let program = program(program_name, args)?;
-    Ok(Peer { name: name.to_owned(), program, environment, location, arguments })
+    Ok(Peer { name: name.to_owned(), program, environment, location, arguments, splits_files: false })
 }
 
 fn s5cmd(call: &Call<'_>) -> Vec<String> {
@@ -49,7 +49,9 @@ fn s5cmd(call: &Call<'_>) -> Vec<String> {
         Direction::Down => [format!("{}/*", call.remote), format!("{local}/")],
     };
     let workers = call.streams.to_string();
-    ["--log", "error", "--numworkers", workers.as_str(), "cp"].into_iter().map(str::to_owned).chain(paths).collect()
+    let options = ["--log", "error", "--numworkers", &workers, "cp"];
+    let parts = ["--concurrency", &workers, "--part-size", "8"].into_iter().filter(|_| call.splits_files);
+    options.into_iter().chain(parts).map(str::to_owned).chain(paths).collect()
 }
 
 fn awscli(call: &Call<'_>) -> Vec<String> {
