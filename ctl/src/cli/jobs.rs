@@ -64,10 +64,10 @@ pub(crate) struct RestoreJobArgs {
     /// Restore into this database, which is created if it is missing.
     #[arg(long, visible_alias = "to-database")]
     pub(crate) into: Option<String>,
-    /// The label of a snapshot of --database. Default: the database's newest snapshot.
+    /// The label of a snapshot of --database. Default: the database's newest state, including its continuous backup.
     #[arg(long, visible_alias = "snapshot")]
     pub(crate) label: Option<String>,
-    /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z" or "-10 MINUTE". A time without a zone is UTC.
+    /// Restore the newest state at or before this time, such as "2026-11-22 16:00:00Z" or "-10 MINUTE". A time without a zone is UTC.
     #[arg(long, allow_hyphen_values = true, conflicts_with = "label")]
     pub(crate) as_of: Option<String>,
     /// Only these tables and views, separated by commas. NAME=OTHER restores one under another name.
