@@ -12,25 +12,37 @@ pub fn now_ms() -> u64 {
     }
 }
 
-/// A period whose commits may carry later times than those at which they were made, because a clock went back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// A period whose commits may carry other times than those at which they were made, because a clock went back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Lag {
     /// The first time that may be affected.
     pub start_ms: u64,
-    /// The first time after that which is not. No commit of the period is dated later.
+    /// The first time after that which is not.
     pub end_ms: u64,
-    /// How much later a commit may be dated.
-    pub size_ms: u64,
+    /// How much later a commit may be dated, but not beyond `end_ms`.
+    pub late_ms: u64,
+    /// How much earlier a commit may be dated, but not before `start_ms`.
+    pub early_ms: u64,
 }
 
 impl Lag {
     /// A commit gets its time after the clock was read, and a millisecond more for each commit before it in a burst.
     const MARGIN_MS: u64 = 1_000;
 
-    /// The lag of a clock that showed `start_ms`, when commits were already dated `end_ms`.
-    pub fn new(start_ms: u64, end_ms: u64) -> Lag {
-        Lag { start_ms, end_ms, size_ms: end_ms.saturating_sub(start_ms) }
+    /// A period whose commits may be dated too late.
+    pub fn late(start_ms: u64, end_ms: u64, late_ms: u64) -> Lag {
+        Lag { start_ms, end_ms, late_ms, early_ms: 0 }
+    }
+
+    /// A period whose commits may be dated too early.
+    pub fn early(start_ms: u64, end_ms: u64, early_ms: u64) -> Lag {
+        Lag { start_ms, end_ms, late_ms: 0, early_ms }
+    }
+
+    /// Whether the two share a time, and err in the same direction.
+    pub fn overlaps(&self, other: &Lag) -> bool {
+        self.start_ms <= other.end_ms && other.start_ms <= self.end_ms && (self.late_ms > 0) == (other.late_ms > 0)
     }
 
     /// A lag that covers both, and the time between them.
@@ -39,13 +51,24 @@ impl Lag {
         Lag {
             start_ms: self.start_ms.min(other.start_ms),
             end_ms: self.end_ms.max(other.end_ms),
-            size_ms: self.size_ms.max(other.size_ms),
+            late_ms: self.late_ms.max(other.late_ms),
+            early_ms: self.early_ms.max(other.early_ms),
         }
     }
 
-    /// If `at_ms` lies in any of the `lags`, a time that includes all commits that were made by then.
+    /// If commits that were made by `at_ms` may be dated later, a time that includes them all.
     pub fn including_time<'a>(lags: impl IntoIterator<Item = &'a Lag>, at_ms: u64) -> Option<u64> {
-        let covering = lags.into_iter().filter(|lag| (lag.start_ms..lag.end_ms).contains(&at_ms));
-        covering.map(|lag| at_ms.saturating_add(lag.size_ms).min(lag.end_ms).saturating_add(Lag::MARGIN_MS)).max()
+        let covering = lags.into_iter().filter(|lag| lag.late_ms > 0 && lag.contains(at_ms));
+        covering.map(|lag| at_ms.saturating_add(lag.late_ms).min(lag.end_ms).saturating_add(Lag::MARGIN_MS)).max()
+    }
+
+    /// If commits that were made after `at_ms` may be dated earlier, a time that excludes them all.
+    pub fn excluding_time<'a>(lags: impl IntoIterator<Item = &'a Lag>, at_ms: u64) -> Option<u64> {
+        let covering = lags.into_iter().filter(|lag| lag.early_ms > 0 && lag.contains(at_ms));
+        covering.map(|lag| at_ms.saturating_sub(lag.early_ms).max(lag.start_ms).saturating_sub(1)).min()
+    }
+
+    fn contains(&self, at_ms: u64) -> bool {
+        (self.start_ms..self.end_ms).contains(&at_ms)
     }
 }

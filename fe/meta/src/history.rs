@@ -45,13 +45,6 @@ impl State {
                 exact_time(earliest_ms)
             ));
         }
-        if let Some(dated_ms) = self.postdated_change(database.id, table.id, at_ms) {
-            return refuse(&format!(
-                "the clock went back, so changes made by that time may carry later ones. Use AS OF \"{}\" to include them, \
-                 or another time from SHOW HISTORY",
-                exact_time(dated_ms)
-            ));
-        }
         let mut past = table.clone();
         for entry in self.changes_of(database.id, table.id).take_while(|entry| entry.at_ms > at_ms) {
             entry.of_table(table.id).for_each(|previous| previous.revert_partition(&mut past.partitions));
@@ -75,11 +68,41 @@ impl State {
         made.map_or(at_ms, |entry| entry.at_ms)
     }
 
-    /// The time of the table's last change that may have been made by `at_ms`, but is dated later because of a lag.
-    fn postdated_change(&self, db: DbId, table: TableId, at_ms: u64) -> Option<u64> {
-        let until_ms =
-            Lag::including_time(self.history.clock.lags(), at_ms).filter(|_| !self.names_change(db, at_ms))?;
-        self.changes_of(db, table).map(|entry| entry.at_ms).find(|ms| *ms <= until_ms).filter(|ms| *ms > at_ms)
+    /// Fails if the table's rows at `at_ms` depend on whether the clock was wrong. `has_fraction` says that the time was given
+    /// with milliseconds, so that it may be one from SHOW HISTORY.
+    pub fn check_no_lag(&self, db: DbId, table: &Table, at_ms: u64, has_fraction: bool, now_ms: u64) -> Result<()> {
+        let lags = self.history.clock.lags();
+        let (later_ms, earlier_ms) = (Lag::including_time(lags, at_ms), Lag::excluding_time(lags, at_ms));
+        if later_ms.or(earlier_ms).is_none()
+            || has_fraction && self.names_change(db, at_ms)
+            || self.log_time(db, table.id, at_ms, now_ms) != at_ms
+        {
+            return Ok(());
+        }
+        let between = |from_ms: u64, to_ms: u64| {
+            let times = self.changes_of(db, table.id).map(|entry| entry.at_ms);
+            times.skip_while(move |ms| *ms > to_ms).take_while(move |ms| *ms > from_ms)
+        };
+        let missing = later_ms.and_then(|later_ms| between(at_ms, later_ms).next()).map(|last_ms| {
+            format!(
+                "the clock went back, so changes made by that time may carry later ones. Use AS OF \"{}\" to include them",
+                exact_time(last_ms)
+            )
+        });
+        let surplus = earlier_ms.and_then(|earlier_ms| between(earlier_ms, at_ms).last()).map(|first_ms| {
+            format!(
+                "the clock may have been behind, so later changes may carry earlier times. Use AS OF \"{}\" to leave them out",
+                exact_time(first_ms - 1)
+            )
+        });
+        let Some(why) = missing.into_iter().chain(surplus).reduce(|one, other| format!("{one}; and {other}")) else {
+            return Ok(());
+        };
+        Err(Error::invalid(format!(
+            "Cannot read table '{}' as of {}: {why}. Any time from SHOW HISTORY works too",
+            table.name,
+            exact_time(at_ms)
+        )))
     }
 
     /// Whether SHOW HISTORY prints `at_ms` as the time of one of the database's changes, or as the moment before it. Such

@@ -45,6 +45,11 @@ pub fn parse_at(text: &str, session_zone: &str, now_ms: u64) -> Result<u64> {
     })
 }
 
+/// Whether a valid time has a fraction of a second.
+pub fn has_fraction(text: &str) -> bool {
+    text.contains('.')
+}
+
 /// Says that `text`, which was parsed as `at_ms`, is in the future, and in which time zone it was read. `None` if it is not.
 pub fn in_future(text: &str, session_zone: &str, at_ms: u64, now_ms: u64) -> Option<String> {
     let ahead_s = at_ms.checked_sub(now_ms).filter(|ahead_ms| *ahead_ms > MAX_AHEAD_MS)? / 1_000;
@@ -80,7 +85,7 @@ fn last_ms(text: &str, session_zone: &str) -> Option<u64> {
     };
     let local = local.and_utc();
     let seconds = to_utc_seconds(local.timestamp().checked_mul(1_000_000)?, zone(name).ok()?)?;
-    let millis = if text.contains('.') { local.timestamp_subsec_millis().min(999) } else { 999 };
+    let millis = if has_fraction(text) { local.timestamp_subsec_millis().min(999) } else { 999 };
     Some(u64::try_from(seconds).ok()?.min(MAX_SECONDS) * 1_000 + u64::from(millis))
 }
 

@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn lags_are_read_and_written_as_their_fixture_has_them() {
         let (record, _) = Record::decode(include_bytes!("../../tests/data/records/lagged"), "fixture").unwrap();
-        let lag = Lag::new(1_000, 4_000).merge(Lag::new(7_000, 9_000));
+        let lag = Lag::late(1_000, 4_000, 3_000).merge(Lag::early(7_000, 9_000, 500));
         assert_eq!((record.number, &record.lags[..]), (3, &[lag][..]));
         assert_eq!(Record::decode(&record.encode().unwrap().0, "copy").unwrap().0, record);
     }

@@ -31,6 +31,8 @@ pub struct DatabasePoints {
     pub(super) segments: Arc<Vec<Surveyed>>,
     /// The repository's segments without a readable record. Any of them may be this database's.
     pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
+    /// The lags that any surveyed archive of its cluster knows. An idle database has no record of the latest ones.
+    cluster_lags: Arc<BTreeSet<Lag>>,
     /// Corrupt or missing records that the repository may not list as damage yet.
     pub(super) discovered: Vec<(PackPrefix, Damage)>,
     /// Snapshots whose metadata only a restore has found unreadable, with the error.
@@ -57,11 +59,16 @@ impl RecoveryPoints {
             Arc::make_mut(&mut databases.entry((point.cluster_id.clone(), point.database_id)).or_default().points)
                 .push(point);
         }
+        let mut lags = BTreeMap::<String, Arc<BTreeSet<Lag>>>::new();
+        for one in segments.iter().flatten().filter(|one| !one.lags.is_empty()) {
+            Arc::make_mut(lags.entry(one.segment.head.cluster_id.clone()).or_default()).extend(&one.lags);
+        }
         for own in segments {
             let Some(head) = own.first().map(|one| Arc::clone(&one.segment.head)) else { continue };
             databases.entry((head.cluster_id.clone(), head.database_id)).or_default().segments = Arc::new(own);
         }
-        for database in databases.values_mut() {
+        for ((cluster_id, _), database) in &mut databases {
+            database.cluster_lags = lags.get(cluster_id).cloned().unwrap_or_default();
             database.nameless = Arc::clone(&nameless);
             database.compute();
         }
@@ -116,9 +123,9 @@ impl DatabasePoints {
         self.segments.iter().filter(move |one| one.unreadable.is_some() && (!one.is_open || is_superseded(one)))
     }
 
-    /// The periods in which the source cluster's clock was behind its log, as far as the archive has recorded them.
+    /// The periods in which the source cluster's clock may have been wrong, as far as the archive has recorded them.
     pub fn lags(&self) -> impl Iterator<Item = &Lag> {
-        self.segments.iter().flat_map(|one| &one.lags)
+        self.segments.iter().flat_map(|one| &one.lags).chain(&*self.cluster_lags)
     }
 
     /// Whether a drill has found wrong rows in any of its snapshots.

@@ -27,6 +27,7 @@ use coffer_fe_meta::catalog::cluster_recovery::Takeover;
 use coffer_fe_meta::command::{Command, Extension};
 use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
+use coffer_fe_sql::as_of;
 use coffer_fe_sql::ast::{Objects, Properties, RestoreAll};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{DatabasePoints, RecoveryPoints};
@@ -53,6 +54,7 @@ struct Options {
     is_exact: bool,
     cluster_id: Option<String>,
     until_ms: Option<u64>,
+    has_fraction: bool,
     /// The warning for a time in the future.
     in_future: Option<String>,
     for_jobs: Properties,
@@ -74,6 +76,7 @@ impl Options {
             is_exact,
             cluster_id: left.remove("cluster_id"),
             until_ms,
+            has_fraction: statement.as_of.as_deref().is_some_and(as_of::has_fraction),
             in_future,
             for_jobs,
         };
@@ -88,8 +91,14 @@ pub async fn restore_all(context: &Context, who: &Who, zone: &str, statement: &R
     let asked = &flush(context, record.id, None).await;
     let scope = Scope::ALL.best_at(options.until_ms.unwrap_or(u64::MAX));
     let (ref listing, mut findings) = points::read(context, &record, &scope).boxed().await?;
-    let search =
-        Search { listing, asked, until_ms: options.until_ms, is_exact: options.is_exact, objects: &Objects::All };
+    let search = Search {
+        listing,
+        asked,
+        until_ms: options.until_ms,
+        has_fraction: options.has_fraction,
+        is_exact: options.is_exact,
+        objects: &Objects::All,
+    };
     let source = Source { context, search, properties: &options.for_jobs };
     let planned = plan(&source, who, &options, &mut findings).boxed().await;
     listing.record(context, findings).await?;

@@ -2,26 +2,18 @@
 //!
 //! A jump forward looks like a shutdown. Either is *in doubt* for a day, during which nothing ages by it.
 
+use super::lags::{Lags, TICK_MS};
 use coffer_stdx::time::Lag;
 use serde::{Deserialize, Serialize};
-use std::cmp::Reverse;
 use std::ops::Range;
 
 const DAY_MS: u64 = 86_400_000;
-/// An idle leader logs its time at this interval.
-const TICK_MS: u64 = 60_000;
 /// Two consecutive readings that differ by more are a [`Step`].
 pub const MAX_SKEW_MS: u64 = 600_000;
 /// A larger step is *long*: more likely a wrong clock than a shutdown.
 pub const LONG_STEP_MS: u64 = 14 * DAY_MS;
 /// How long a step is remembered, not counting long jumps.
 const DOUBT_MS: u64 = DAY_MS;
-/// A reading that is further behind the highest one shows that the clock went back.
-const MIN_LAG_MS: u64 = 2_000;
-/// With more lags, the two oldest are merged.
-const MAX_LAGS: usize = 256;
-/// How many small jumps are remembered. The largest stay.
-const MAX_SMALL_JUMPS: usize = 16;
 
 /// Two consecutive readings that are far apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,13 +56,9 @@ pub struct Clock {
     pub setback: Option<Step>,
     /// The ids that were issued between the latest step back and the return from it.
     pub ids_while_behind: Range<u64>,
-    /// The periods in which the clock went back, but too little for a step. Empty before feature version 20, as is the next.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    lags: Vec<Lag>,
-    /// The last day's intervals between readings that were too long for an idle leader, but too short for a jump. Each is
-    /// an outage, or the start of a lag.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    small_jumps: Vec<Step>,
+    /// The errors that are too small for a step. Empty before feature version 20.
+    #[serde(default, skip_serializing_if = "Lags::is_empty")]
+    lags: Lags,
 }
 
 /// What a reading means for the times recorded before it.
@@ -115,7 +103,7 @@ impl Clock {
 
     /// Whether the leader should log its time.
     pub fn needs_tick(&self, now_ms: u64) -> bool {
-        now_ms >= self.read_ms + TICK_MS || now_ms + MAX_SKEW_MS < self.read_ms
+        now_ms >= self.read_ms + TICK_MS || self.is_step_back(now_ms)
     }
 
     /// The clock as it will be once `now_ms` is logged.
@@ -150,53 +138,27 @@ impl Clock {
         if has_stepped_back && at_ms > self.read_ms + MAX_SKEW_MS { self.read_ms } else { at_ms }
     }
 
-    /// The periods whose commits may carry later times, oldest first.
+    /// The periods whose commits may carry wrong times.
     pub fn lags(&self) -> &[Lag] {
-        &self.lags
+        self.lags.periods()
     }
 
     /// Whether the leader should log its time, because it shows a lag that the log does not know.
     pub fn has_unknown_lag(&self, now_ms: u64) -> bool {
-        self.is_behind(now_ms) && Lag::including_time(self.lags.last(), now_ms).is_none()
-    }
-
-    fn is_behind(&self, now_ms: u64) -> bool {
-        now_ms + MIN_LAG_MS < self.read_ms
+        self.lags.lacks(self.read_ms, now_ms)
     }
 
     /// Call it before [`Clock::read`].
-    pub(crate) fn note_small_jump(&mut self, now_ms: u64) {
-        self.small_jumps.retain(|jump| now_ms < jump.to_ms + DOUBT_MS);
-        if (TICK_MS + MIN_LAG_MS..=MAX_SKEW_MS).contains(&now_ms.saturating_sub(self.read_ms)) && !self.is_unused() {
-            self.small_jumps.push(Step { from_ms: self.read_ms, to_ms: now_ms });
-            self.small_jumps.sort_by_key(|jump| Reverse(jump.size_ms()));
-            self.small_jumps.truncate(MAX_SMALL_JUMPS);
+    pub(crate) fn note_lag(&mut self, now_ms: u64) {
+        if self.is_step_back(now_ms) {
+            self.lags.forget_after(now_ms);
+        } else if !self.is_unused() {
+            self.lags.note(self.read_ms, self.issued_ms, now_ms);
         }
     }
 
-    /// Call it after [`Clock::read`].
-    pub(crate) fn note_lag(&mut self, now_ms: u64) {
-        if !self.is_behind(now_ms) {
-            return;
-        }
-        // An idle leader may have looked at its clock only a tick after that went back.
-        let mut lag = Lag::new(now_ms.saturating_sub(TICK_MS), self.read_ms.max(self.issued_ms));
-        // If the clock had jumped ahead by as much, all commits since then are dated too late. The time between two
-        // readings, which may include a fail-over, makes that jump look larger and the step back smaller. A step of
-        // under a tick would match every short outage.
-        let back_ms = self.read_ms - now_ms;
-        let is_undone = |jump: &&Step| back_ms > TICK_MS && (back_ms..=back_ms + 3 * TICK_MS).contains(&jump.size_ms());
-        for jump in self.small_jumps.iter().filter(is_undone) {
-            lag = lag.merge(Lag::new(jump.from_ms, jump.to_ms));
-        }
-        while let Some(last) = self.lags.pop_if(|last| lag.start_ms <= last.end_ms) {
-            lag = lag.merge(last);
-        }
-        self.lags.push(lag);
-        if self.lags.len() > MAX_LAGS {
-            let oldest = self.lags.remove(0);
-            self.lags[0] = self.lags[0].merge(oldest);
-        }
+    fn is_step_back(&self, now_ms: u64) -> bool {
+        now_ms.saturating_add(MAX_SKEW_MS) < self.read_ms
     }
 
     fn jump_to(&self, now_ms: u64) -> Option<Step> {
@@ -205,7 +167,7 @@ impl Clock {
     }
 
     pub(crate) fn read(&mut self, now_ms: u64) -> Verdict {
-        if now_ms.saturating_add(MAX_SKEW_MS) < self.read_ms {
+        if self.is_step_back(now_ms) {
             return self.step_back(Step { from_ms: self.read_ms, to_ms: now_ms });
         }
         let jump = self.jump_to(now_ms);
@@ -231,8 +193,6 @@ impl Clock {
     }
 
     fn step_back(&mut self, step: Step) -> Verdict {
-        self.small_jumps.clear();
-        self.lags.retain(|lag| lag.start_ms <= step.to_ms);
         let mut explained_ms = MAX_SKEW_MS;
         let first = self.jumps.iter().rposition(|jump| {
             explained_ms += if Some(*jump) == self.correction { 0 } else { jump.size_ms() };

@@ -15,6 +15,7 @@ pub mod extensions;
 pub mod history;
 pub mod job;
 pub mod job_condition;
+mod lags;
 pub mod ledger;
 pub mod long_jobs;
 pub mod lost_tablets;

@@ -131,7 +131,9 @@ impl Pinned {
             let (database, table) = state.table(&real, current)?;
             let tables = self.databases.entry(database.name.clone()).or_default();
             let at = |time: &String| {
-                state.table_at(database, table, as_of::parse_at(time, &clock.zone, clock.now_ms)?, clock.now_ms)
+                let at_ms = as_of::parse_at(time, &clock.zone, clock.now_ms)?;
+                let past = state.table_at(database, table, at_ms, clock.now_ms)?;
+                state.check_no_lag(database.id, table, at_ms, as_of::has_fraction(time), clock.now_ms).map(|()| past)
             };
             let past = part.and_then(|part| part.as_of.as_ref()).map(at).transpose()?;
             let table = past.as_ref().unwrap_or(table);

@@ -313,7 +313,7 @@ impl Operator<'_> {
                     Check::TimeTravel.excuse("the time is before the table's history");
                 } else if model.clock_error_ms > MAX_SKEW_MS || now() > sent_ms + MAX_SKEW_MS {
                     Check::TimeTravel.excuse("a clock has jumped");
-                } else if model.clock_error_ms > 0 && why.contains("the clock went back") {
+                } else if model.clock_error_ms > 0 && why.contains(": the clock ") {
                     Check::TimeTravel.excuse("a clock went back at about that time");
                 } else {
                     bail!("time travel: {} must have its history of {}: {why}", target.name, time_text(at_ms)?);

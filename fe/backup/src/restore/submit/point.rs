@@ -80,6 +80,8 @@ pub(crate) struct Search<'a> {
     /// The metadata when the statement began. The restore need not include later commits.
     pub(crate) asked: &'a State,
     pub(crate) until_ms: Option<u64>,
+    /// Whether that time was given with milliseconds, so that it may be one from SHOW HISTORY.
+    pub(crate) has_fraction: bool,
     /// Whether a point that may lack changes from before that time is refused.
     pub(crate) is_exact: bool,
     pub(crate) objects: &'a Objects,
@@ -183,6 +185,7 @@ impl Search<'_> {
             archived: found.archived.as_ref(),
             objects: self.objects,
             until_ms: self.until_ms,
+            has_fraction: self.has_fraction,
             now_ms: now_ms(),
         };
         shortfall.check_not_foreign(&self.listing.later_state)?;

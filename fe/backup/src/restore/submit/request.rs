@@ -13,6 +13,7 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::job_control::Claim;
 use coffer_fe_meta::state::State;
+use coffer_fe_sql::as_of;
 use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
 use coffer_proto::ids::DbId;
 use coffer_repo::Listed;
@@ -199,13 +200,15 @@ pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDa
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
     let (until_ms, in_future) = until::read(statement.as_of.as_deref(), zone, is_exact)?;
+    let has_fraction = statement.as_of.as_deref().is_some_and(as_of::has_fraction);
     let (name, at_ms) = (statement.source.as_str(), until_ms.unwrap_or(u64::MAX));
     let asked = &flush(context, repository.id, Some(name)).await;
     let choose = |scope: Scope| {
         let (repository, from_snapshot) = (&repository, from_snapshot.as_deref());
         async move {
             let (listing, mut findings) = points::read(context, repository, &scope).boxed().await?;
-            let search = Search { listing: &listing, asked, until_ms, is_exact, objects: &statement.objects };
+            let search =
+                Search { listing: &listing, asked, until_ms, has_fraction, is_exact, objects: &statement.objects };
             let (found, more) = search.by_name(name, from_snapshot).boxed().await;
             findings.add(more);
             Ok::<_, Error>((listing, findings, found))

@@ -32,6 +32,7 @@ pub(super) struct Shortfall<'a> {
     pub(super) archived: Option<&'a Located>,
     pub(super) objects: &'a Objects,
     pub(super) until_ms: Option<u64>,
+    pub(super) has_fraction: bool,
     pub(super) now_ms: u64,
 }
 
@@ -42,18 +43,13 @@ fn went_back(carry: &str, dated_ms: u64) -> String {
     )
 }
 
-/// The commits of a lag cannot be told apart by the time at which they were made.
-fn lagged(end_ms: u64) -> String {
-    format!("{}, together with all others made up to that later time", went_back("may carry", end_ms))
-}
-
 impl Shortfall<'_> {
     /// The job's warnings.
     pub(super) fn judge(&self) -> Result<Vec<String>> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
         warnings.extend(self.judge_clock()?);
-        warnings.extend(self.after_lag().map(lagged));
+        warnings.extend(self.judge_lags());
         let shortfall = match self.archived {
             _ if self.until_ms == Some(self.at_ms()) => None,
             Some(located) => self.judge_range(located)?,
@@ -80,10 +76,10 @@ impl Shortfall<'_> {
                 self.point.database
             )));
         }
-        if let Some(ms) = self.after_lag() {
-            let (database, why) = (&self.point.database, lagged(ms));
+        if let Some(why) = self.judge_lags() {
             return Err(Error::conflict(format!(
-                "Cannot restore database '{database}' exactly to that time: {why}, and leave out the property exact"
+                "Cannot restore database '{}' exactly to that time: {why}. Leave out the property exact",
+                self.point.database
             )));
         }
         let is_last = self.archived.is_some_and(|located| located.ending == Ending::LastRecord);
@@ -350,12 +346,23 @@ impl Shortfall<'_> {
         tables.map(|table| self.asked.log_time(db, table.id, until_ms, self.now_ms)).max().filter(|ms| *ms > until_ms)
     }
 
-    /// A time that includes the commits which may have been made by the requested time, if that lies in a lag of the clock.
+    /// The warning for a time that lies in a lag of the clock, whose commits cannot be told apart by when they were made.
     /// The archive tells other clusters of the lags. The source also knows those since its last record.
-    fn after_lag(&self) -> Option<u64> {
+    fn judge_lags(&self) -> Option<String> {
         let names_change = |ms: u64| ms == self.at_ms() || self.own().is_some_and(|db| self.asked.names_change(db, ms));
-        let logged = self.own().into_iter().flat_map(|_| self.asked.history.clock().lags());
-        Lag::including_time(self.database.lags().chain(logged), self.until_ms.filter(|ms| !names_change(*ms))?)
+        let until_ms = self.until_ms.filter(|ms| !(self.has_fraction && names_change(*ms)))?;
+        let lags =
+            || self.database.lags().chain(self.own().into_iter().flat_map(|_| self.asked.history.clock().lags()));
+        let missing = Lag::including_time(lags(), until_ms)
+            .map(|ms| format!("{}, together with all others made up to that later time", went_back("may carry", ms)));
+        let surplus = Lag::excluding_time(lags(), until_ms).map(|ms| {
+            format!(
+                "the clock may have been behind, so later commits may carry earlier times. Use AS OF \"{}\" to leave them out",
+                exact_time(ms)
+            )
+        });
+        let why = missing.into_iter().chain(surplus).reduce(|one, other| format!("{one}; and {other}"))?;
+        Some(format!("{why} (ignore this warning if that time gets it too)"))
     }
 
     fn dating(&self) -> Dating<'_> {

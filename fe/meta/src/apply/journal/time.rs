@@ -12,7 +12,7 @@ const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 /// Records a reading of the leader's clock.
 pub(super) fn advance(state: &mut State, now_ms: u64) {
     if state.rules >= COMPARISONS {
-        state.history.clock.note_small_jump(now_ms);
+        state.history.clock.note_lag(now_ms);
     }
     if state.rules >= RECOVERY_POINTS {
         match state.history.clock.read(now_ms) {
@@ -34,9 +34,6 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 state.history.began_ms = now_ms;
             }
         }
-    }
-    if state.rules >= COMPARISONS {
-        state.history.clock.note_lag(now_ms);
     }
     if state.history.began_ms == 0 || now_ms.saturating_add(MAX_SKEW_MS) < state.history.clock_ms {
         restart(state, now_ms, WENT_BACK);

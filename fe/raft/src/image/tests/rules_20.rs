@@ -6,6 +6,7 @@ use super::*;
 use coffer_fe_meta::account::AccountName;
 use coffer_fe_meta::catalog::migration::Comparison;
 use coffer_fe_meta::command::{Command, Extension, MigrationChange, UndoChange};
+use coffer_stdx::time::Lag;
 
 fn sample_with_comparisons() -> State {
     let mut state = sample_with_standby();
@@ -29,7 +30,7 @@ fn sample_with_comparisons() -> State {
     apply(&mut state, &dialect.at(710)).into_result().unwrap();
     let table = *state.databases[&db].tables.keys().next().unwrap();
     state.resilience.table_origins.insert(table, u64::MAX - 1);
-    for now_ms in [100_000, 300_000, 170_000] {
+    for now_ms in [30_000, 300_000, 170_000, 400_000] {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
     }
@@ -46,8 +47,10 @@ fn images_of_rules_20_are_read() {
         state.extensions().migrations.standbys[&db].partitions.values().find_map(|one| one.compared.as_ref());
     assert_eq!(compared.unwrap().differences, "rows");
     assert_eq!(state.extensions().drilled[&db].values().next().unwrap().rotation.next_bucket, 7);
-    let lags = Vec::from_iter(state.history.clock().lags().iter().map(|lag| (lag.start_ms, lag.end_ms, lag.size_ms)));
-    assert_eq!(lags, [(100_000, 300_000, 200_000)]);
+    assert_eq!(
+        state.history.clock().lags(),
+        [Lag::late(50_000, 300_000, 250_000), Lag::early(170_000, 400_000, 100_000)]
+    );
     assert_eq!(state, sample_with_comparisons());
 }
 

@@ -62,42 +62,72 @@ fn a_lag_is_remembered_after_its_commits_have_expired() {
     assert_eq!([START + 249_000, end_ms].map(|ms| after_lag(&sample, ms)), [None, None]);
 }
 
-/// The leader looks at its clock once a minute, and that is five minutes ahead for half an hour.
+fn checked_past(sample: &Sample, at_ms: u64, has_fraction: bool, now_ms: u64) -> Result<Vec<(u64, u64)>> {
+    sample.state.check_no_lag(sample.db, sample.table(), at_ms, has_fraction, now_ms)?;
+    past(sample, at_ms, now_ms)
+}
+
+/// The clock is wrong for about half an hour, which may begin with an outage.
 #[test]
-fn time_travel_has_the_commits_made_by_a_true_time_or_names_a_time_that_has_them() {
-    for seed in 0..20_u64 {
-        let (mut sample, mut made, mut now_ms) = (started(), Vec::new(), START);
-        for second in 1..3_000 {
+fn time_travel_has_the_commits_made_by_a_true_time_or_names_times_on_both_sides_of_them() {
+    for seed in 0..60_u64 {
+        let error_ms = [125_000, 300_000, 570_000, -125_000, -300_000, -570_000][seed as usize % 6];
+        let wrong = 700 + seed * 3..2_400 + seed * 7;
+        let outage = wrong.start - if error_ms > 0 && seed % 4 < 2 { 200 } else { 0 }..wrong.start;
+        let (mut sample, mut made, mut now_ms, mut looked) = (started(), Vec::new(), START, 0);
+        for second in (1..3_500).filter(|second| !outage.contains(second)) {
             let true_ms = START + second * 1_000;
-            now_ms = true_ms + if (200 + seed * 7..2_000 + seed * 13).contains(&second) { 300_000 } else { 0 };
-            let clock = sample.state.history.clock();
-            if second % (97 + seed * 20) == 0 {
+            now_ms = true_ms.saturating_add_signed(if wrong.contains(&second) { error_ms } else { 0 });
+            if second % (47 + seed * 5) == 0 {
                 load(&mut sample, "p1", now_ms);
                 made.push((true_ms + 500, versions(sample.table())));
-            } else if second % 60 == 0 && (clock.needs_tick(now_ms) || clock.has_unknown_lag(now_ms)) {
-                expire(&mut sample, now_ms);
+                looked = second;
+            } else if second >= looked + 60 {
+                let clock = sample.state.history.clock();
+                if clock.needs_tick(now_ms) || clock.has_unknown_lag(now_ms) {
+                    expire(&mut sample, now_ms);
+                }
                 assert!(
                     !sample.state.history.clock().has_unknown_lag(now_ms),
                     "the leader would log its time for ever"
                 );
+                looked = second;
             }
         }
         let mut refused = 0;
         for (at_ms, expected) in made {
-            match past(&sample, at_ms, now_ms) {
-                Ok(found) => assert_eq!(found, expected, "seed {seed}"),
-                Err(error) => {
-                    let named =
-                        |ms: &u64| error.to_string().contains(&format!("\"{}\"", crate::history::exact_time(*ms)));
-                    let advised_ms = times(&sample).into_iter().find(named).unwrap();
-                    assert!(past(&sample, advised_ms, now_ms).unwrap() >= expected, "seed {seed}");
-                    assert!(advised_ms <= at_ms + 422_000, "seed {seed}");
-                    refused += 1;
+            let (mut fewest, mut most) = (at_ms, at_ms);
+            if let Err(error) = checked_past(&sample, at_ms, false, now_ms) {
+                let named = |ms: &u64| error.to_string().contains(&format!("\"{}\"", crate::history::exact_time(*ms)));
+                for advised_ms in times(&sample).into_iter().flat_map(|ms| [ms - 1, ms]).filter(named) {
+                    checked_past(&sample, advised_ms, true, now_ms).unwrap();
+                    assert!(advised_ms.abs_diff(at_ms) <= error_ms.unsigned_abs() + 125_000, "seed {seed}");
+                    (fewest, most) = (fewest.min(advised_ms), most.max(advised_ms));
                 }
+                refused += 1;
             }
+            let [fewest, most] = [fewest, most].map(|ms| past(&sample, ms, now_ms).unwrap());
+            assert!((fewest..=most).contains(&expected), "seed {seed}, {} ms", at_ms - START);
         }
         assert!(refused > 0, "seed {seed}");
     }
+}
+
+#[test]
+fn only_a_time_with_a_fraction_stands_for_the_change_that_carries_it() {
+    let mut sample = started();
+    for now_ms in [START + 30_999, START + 40_000, START + 10_000, START + 90_000] {
+        load(&mut sample, "p1", now_ms);
+    }
+    let results = [true, false].map(|has_fraction| checked_past(&sample, START + 30_999, has_fraction, START + 90_000));
+    assert_eq!(results.map(|result| result.is_ok()), [true, false]);
+}
+
+#[test]
+fn outages_alone_put_no_time_in_doubt() {
+    let mut sample = started();
+    (1..50).for_each(|step| expire(&mut sample, START + step * step * 20_000));
+    assert_eq!(sample.state.history.clock().lags(), []);
 }
 
 #[test]
