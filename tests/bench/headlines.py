@@ -29,6 +29,10 @@ RATES = {rf".* \(the fastest\) / {job} of big tablets": f"{job} {{}} x" for job 
 
 # By section.
 HEADLINES = {
+    "lineitem": Headline(
+        "Rate against ClickHouse's own BACKUP and RESTORE of the same TPC-H rows",
+        {f"{job.lower()}, time of ClickHouse / Coffer": f"{job} {{}} x" for job in ("BACKUP", "RESTORE")},
+    ),
     "s3": Headline("Rate on S3 over HTTPS, against the faster of s5cmd and rclone", RATES),
     "s3-latency": Headline("The same with 30 ms of latency and 20 MiB/s per connection", RATES),
     "hdfs": Headline("Rate on HDFS, against rclone", RATES),

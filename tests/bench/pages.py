@@ -17,7 +17,7 @@ SUMMARY, DETAILS = "benchmarks.md", "benchmark-details.md"
 # The details page names one machine in this sentence. Blocks name theirs only if it is another.
 USUAL_MACHINE = "The machine has {}, unless a block names another."
 BROKER_AND_DIRECT = ("s3", "s3-direct")
-PLACES = {"": "", "local": " on a local directory", "s3": " on S3 over HTTPS", "hdfs": " on HDFS"}
+PLACES = {"": "", "local": " on a local directory", "s3": " on S3 over HTTPS", "s3-http": " on S3 over HTTP", "hdfs": " on HDFS"}
 
 
 @dataclass

@@ -22,10 +22,13 @@ TRANSFERS = {
     "s3-latency": "S3 with latency",
     "hdfs": "HDFS",
     "local-broker": "a local directory",
+    "s3-one-file": "S3 with latency, for one huge file,",
+    "hdfs-one-file": "HDFS, for one huge file,",
+    "local-one-file": "a local directory, for one huge file,",
 }
 # The README compares these in full, and the other transfers only where they are the least favourable.
 SHOWN_TRANSFERS = ("s3", "hdfs")
-SECTIONS = (*TRANSFERS, "one-percent", "protection", "users", "undo-loss", "migration-aged", "fleet-site-b")
+SECTIONS = (*TRANSFERS, "lineitem", "one-percent", "protection", "users", "undo-loss", "migration-aged", "fleet-site-b")
 PREPOSITIONS = {"BACKUP": "to", "RESTORE": "from"}
 # The rows of a transfer's ratios, each of which names the fastest other tool.
 SYNCED = {job: rf"(\S+) {action} \(the fastest\) / {job} of big tablets" for job, action in chart.JOBS.items()}
@@ -50,10 +53,21 @@ def job_title(name: str, job: str) -> str:
     return f"{job} {PREPOSITIONS[job]} {TRANSFERS[name]}"
 
 
-def row(title: str, seconds: float, peers: dict[str, float], ratio: float) -> list[str]:
-    others = ", ".join(f"{tool} {time:.2f} s" for tool, time in peers.items())
+def row(title: str, seconds: float, peers: dict[str, float], ratio: float, digits: int = 2) -> list[str]:
+    others = ", ".join(f"{tool} {time:.{digits}f} s" for tool, time in peers.items())
     shown = f"{ratio:.2f} x"
-    return [title, f"{seconds:.2f} s", others, shown + layout.tie(shown)]
+    return [title, f"{seconds:.{digits}f} s", others, shown + layout.tie(shown)]
+
+
+def clickhouse_rows(measured: Data) -> list[list[str]]:
+    ours, theirs = (figure(measured, "lineitem", f"{side}, stored") for side in ("Coffer", "ClickHouse"))
+    titles = {"backup": f"BACKUP of TPC-H lineitem to S3, {ours} ({theirs} in ClickHouse)", "restore": "RESTORE of those rows"}
+    rows = []
+    for way, title in titles.items():
+        coffer, clickhouse = (number(figure(measured, "lineitem", f"{side}, {way}")) for side in ("Coffer", "ClickHouse"))
+        ratio = number(figure(measured, "lineitem", f"{way}, time of ClickHouse / Coffer"))
+        rows.append(row(title, coffer, {"ClickHouse": clickhouse}, ratio, digits=1))
+    return rows
 
 
 def restic_rows(measured: Data) -> list[list[str]]:
@@ -135,7 +149,8 @@ def render(measured: Data) -> str:
     if failed := [name for name in SECTIONS if measured[name]["error"]]:
         raise LookupError(f"failed sections: {', '.join(failed)}")
     builds = sorted({f"a {measured[name]['profile']} build on {measured[name]['hardware']}" for name in SECTIONS})
-    rows = restic_rows(measured) + [transfer_row(measured, name, job) for name in SHOWN_TRANSFERS for job in chart.JOBS]
+    rows = clickhouse_rows(measured) + restic_rows(measured)
+    rows += [transfer_row(measured, name, job) for name in SHOWN_TRANSFERS for job in chart.JOBS]
     table = tables.Table(["job", "Coffer", "other tools", "Coffer's rate against the fastest"], [tables.Row(cells) for cells in rows])
     machine = f"Measured with {' and '.join(builds)}. The storage server and the other tools shared that machine."
     items = "\n".join(f"- {statement}" for statement in statements(measured))

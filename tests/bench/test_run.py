@@ -144,7 +144,7 @@ class Pages(unittest.TestCase):
 
     def test_headlines_have_five_rounds(self) -> None:
         # undo-loss repeats its loss 20 times instead, and the others take too long.
-        repeated = HEADLINES.keys() - {"undo-loss", "fleet-site-b", "scale", "migration-aged"}
+        repeated = HEADLINES.keys() - {"undo-loss", "lineitem", "fleet-site-b", "scale", "migration-aged"}
         for section in (section for section in ALL if section.name in repeated):
             self.assertIn("--rounds 5", section.command)
 

@@ -8,7 +8,8 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,8 +20,7 @@ from .buckets import REGION, SOURCE, Buckets
 from .cluster import Cluster, Site, require
 from .drill import COLUMNS, GIB
 
-# The text of one load has about this share of a scale factor, which is 100 MB.
-LOAD_SCALE = 0.125
+LOAD_BYTES = 400 << 20
 BUCKETS = 16
 S5CMD_WORKERS = (8, 32)
 TOTALS = "SELECT count(*) AS n, sum(l_orderkey) AS k, sum(l_linenumber * l_suppkey) AS s, sum(length(l_comment)) AS c FROM {}.lineitem"
@@ -32,6 +32,15 @@ class Cost(NamedTuple):
     seconds: float
     own_cpu_s: float
     server_cpu_s: float
+
+
+def generate(scale: float) -> Iterator[bytes]:
+    """The rows as tab-separated text, one load at a time."""
+    command = [str(Path(sys.executable).parent / "tpchgen-cli"), f"--scale-factor={scale}", "--tables=lineitem", "--stdout", "--quiet"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as generator:
+        while generator.stdout and (rows := generator.stdout.read(LOAD_BYTES) + generator.stdout.readline()):
+            yield rows.replace(b"|\n", b"\n").translate(bytes.maketrans(b"|", b"\t"))
+    require(generator.returncode == 0, f"tpchgen-cli has failed with exit code {generator.returncode}")
 
 
 class Sides:
@@ -51,13 +60,13 @@ class Sides:
         self.cluster.sql('ALTER DATABASE shop SET PROPERTIES ("history_retention" = "0")')
         self.query("CREATE DATABASE shop")
         self.query(f"CREATE TABLE shop.lineitem ({COLUMNS}) ENGINE = MergeTree ORDER BY l_orderkey")
-        parts, text = max(1, round(scale / LOAD_SCALE)), self.cluster.root / "rows.tsv"
-        for part in range(1, parts + 1):
-            options = [f"--scale-factor={scale}", "--tables=lineitem", f"--parts={parts}", f"--part={part}", "--stdout", "--quiet"]
-            rows = subprocess.check_output([Path(sys.executable).parent / "tpchgen-cli", *options])
-            text.write_bytes(rows := rows.replace(b"|\n", b"\n").replace(b"|", b"\t"))
-            self.cluster.stream_load("shop", "lineitem", rows)
-            self.query(f"INSERT INTO shop.lineitem FROM INFILE '{text}' FORMAT TSV")
+        text = self.cluster.root / "rows.tsv"
+        with ThreadPoolExecutor(1) as pool:
+            for rows in generate(scale):
+                loading = pool.submit(self.cluster.stream_load, "shop", "lineitem", rows)
+                text.write_bytes(rows)
+                self.query(f"INSERT INTO shop.lineitem FROM INFILE '{text}' FORMAT TSV")
+                loading.result()
         self.cluster.sql("ADMIN COMPACT TABLE shop.lineitem")
         self.cluster.wait_for("ClickHouse's merges", lambda: self.query("SELECT count() FROM system.merges") == "0")
         self.query("SYSTEM STOP MERGES")
