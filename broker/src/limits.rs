@@ -5,8 +5,8 @@ use std::time::Duration;
 
 /// Memory per read stream: two read-ahead buffers, one gRPC message, and the connection's unsent data.
 pub const READ_STREAM_BYTES: u64 = 2 << 20;
-/// Maximum payload of a read message. With its frame header it must stay below 512 KiB: a backend's allocator returns
-/// every larger block to the kernel.
+/// Maximum payload of a read message. A backend's receive buffer for it must stay below 1 MiB, because its allocator does not
+/// reuse larger blocks.
 pub(crate) const READ_MESSAGE_BYTES: usize = 448 << 10;
 /// Memory per write stream: one buffer being filled, one being written, and one gRPC message.
 pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
