@@ -27,6 +27,8 @@ use tokio::sync::mpsc;
 pub const MAX_SINGLE_REQUEST_BYTES: u64 = 128 << 20;
 /// Memory per upload: a chunk that is queued, one that is being sent, and the connection's write buffer.
 const MEMORY_BYTES: u64 = 3 << 19;
+/// The size of a signed chunk. With the SDK's 64 KiB, Ceph takes a quarter more CPU time.
+const SIGNED_CHUNK_BYTES: usize = 512 << 10;
 
 impl Inner {
     pub(super) async fn put_chunked(
@@ -128,7 +130,9 @@ struct SignedChunks {
 
 impl SignedChunks {
     fn encoding(&self) -> AwsChunkedBodyOptions {
-        AwsChunkedBodyOptions::new(self.length, Vec::new()).signed_chunked_encoding(true)
+        AwsChunkedBodyOptions::new(self.length, Vec::new())
+            .with_chunk_size(SIGNED_CHUNK_BYTES)
+            .signed_chunked_encoding(true)
     }
 }
 
