@@ -1,5 +1,5 @@
-//! Lost tablets: those of which no replica is left. An ordinary restore job downloads them under new ids, and
-//! `restore::rebuild` puts their files in place. See `docs/design/replicas.md`.
+//! Lost tablets: those of which no replica is left. An ordinary restore job downloads their files into temporary
+//! tablets, and `restore::rebuild` puts them in place. See `docs/design/replicas.md`.
 //!
 //! Modules, bottom to top: `detect`, `search`, `set_aside` | `plan`, `elsewhere` | `submit` | `automatic`.
 

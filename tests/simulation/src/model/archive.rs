@@ -1,4 +1,4 @@
-//! How far back an archive must reach, by the rules in `docs/undo.md`.
+//! How far back an archive must reach, by the rules in `docs/retention.md`.
 
 use super::Model;
 use std::ops::RangeInclusive;

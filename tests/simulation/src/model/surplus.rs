@@ -181,7 +181,7 @@ impl<'a> Series<'a> {
             || model.damage_of(snapshot, since_ms).is_some_and(|damage| !damage.is_in_pack())
     }
 
-    /// Whether an explicit `continuous_retention` may keep a snapshot, by the rules in `docs/undo.md`.
+    /// Whether an explicit `continuous_retention` may keep a snapshot, by the rules in `docs/retention.md`.
     fn may_be_base(&self, snapshot: &Snapshot) -> bool {
         let (model, repository) = (self.model, snapshot.repository);
         let promises = Vec::from_iter(self.schedule.policies_since(self.since_ms()).filter_map(Policy::promise_ms));
