@@ -2,6 +2,7 @@
 
 use crate::attachment::locate::Locator;
 use crate::context::Context;
+use coffer_fe_meta::catalog::clock::Clock;
 use coffer_fe_meta::command::{Command, UndoChange};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
@@ -20,6 +21,8 @@ use tonic::{Request, Response, Status};
 
 /// Minimum time between two expiries. A busy journal expires its entries as it grows.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the leader looks at its clock. An idle leader's log has too few readings to show a small step back.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct Journal(pub(crate) Context);
@@ -28,6 +31,7 @@ pub(crate) struct Journal(pub(crate) Context);
 pub(crate) enum Chore {
     LogTime,
     Expire,
+    WatchClock,
 }
 
 impl Duty for Journal {
@@ -36,6 +40,9 @@ impl Duty for Journal {
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Chore>) {
         let (clock, has_clock) = (state.history.clock(), state.rules >= feature_version::RECOVERY_POINTS);
         let has_lag = state.rules >= feature_version::COMPARISONS && clock.has_unknown_lag(plan.now_ms());
+        if state.rules >= feature_version::COMPARISONS {
+            plan.start(Chore::WatchClock);
+        }
         if plan.has_waited(&Chore::Expire, EXPIRY_INTERVAL) && state.needs_expiry(plan.now_ms()) {
             plan.start(Chore::Expire);
         } else if has_lag || has_clock && (plan.has_reached(clock.next_tick_ms()) || clock.needs_tick(plan.now_ms())) {
@@ -43,9 +50,23 @@ impl Duty for Journal {
         }
     }
 
-    /// One command does both.
-    async fn run(self, _: Chore, _: u64) -> Result<()> {
-        self.0.meta.propose(Command::Undo(UndoChange::Expire)).await.map(drop)
+    async fn run(self, chore: Chore, planned_ms: u64) -> Result<()> {
+        let change = match chore {
+            Chore::LogTime | Chore::Expire => UndoChange::Expire,
+            Chore::WatchClock => next_step_back(planned_ms).await,
+        };
+        self.0.meta.propose(Command::Undo(change)).await.map(drop)
+    }
+}
+
+async fn next_step_back(mut from_ms: u64) -> UndoChange {
+    loop {
+        tokio::time::sleep(WATCH_INTERVAL).await;
+        let to_ms = now_ms();
+        if Clock::went_back(from_ms, to_ms) {
+            return UndoChange::ClockWentBack { from_ms, to_ms };
+        }
+        from_ms = to_ms;
     }
 }
 

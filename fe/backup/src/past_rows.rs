@@ -85,7 +85,6 @@ fn has_changed(then: &Table, now: &Table) -> bool {
 /// Time travel reads with today's name and columns, so it fits only while those are unchanged.
 fn past(state: &State, database: &Database, table: &Table, at_ms: u64) -> Result<Table> {
     let past = state.table_at(database, table, at_ms, now_ms())?;
-    state.check_no_lag(database.id, table, at_ms, true, now_ms())?;
     let is_redefined = |previous: &Previous| match previous {
         Previous::Table { table: id, definition: Some(old) } if *id == table.id => {
             old.name != table.name || old.schema.columns != table.schema.columns

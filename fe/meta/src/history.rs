@@ -73,12 +73,12 @@ impl State {
     pub fn check_no_lag(&self, db: DbId, table: &Table, at_ms: u64, has_fraction: bool, now_ms: u64) -> Result<()> {
         let lags = self.history.clock.lags();
         let (later_ms, earlier_ms) = (Lag::including_time(lags, at_ms), Lag::excluding_time(lags, at_ms));
-        if later_ms.or(earlier_ms).is_none()
-            || has_fraction && self.names_change(db, at_ms)
-            || self.log_time(db, table.id, at_ms, now_ms) != at_ms
-        {
+        if later_ms.or(earlier_ms).is_none() || has_fraction && self.names_change(db, at_ms) {
             return Ok(());
         }
+        // While the clock is still behind the log, `log_time` includes the changes that are dated too late.
+        let read_ms = self.log_time(db, table.id, at_ms, now_ms);
+        let later_ms = later_ms.filter(|_| read_ms == at_ms);
         let between = |from_ms: u64, to_ms: u64| {
             let times = self.changes_of(db, table.id).map(|entry| entry.at_ms);
             times.skip_while(move |ms| *ms > to_ms).take_while(move |ms| *ms > from_ms)
@@ -89,7 +89,7 @@ impl State {
                 exact_time(last_ms)
             )
         });
-        let surplus = earlier_ms.and_then(|earlier_ms| between(earlier_ms, at_ms).last()).map(|first_ms| {
+        let surplus = earlier_ms.and_then(|earlier_ms| between(earlier_ms, read_ms).last()).map(|first_ms| {
             format!(
                 "the clock may have been behind, so later changes may carry earlier times. Use AS OF \"{}\" to leave them out",
                 exact_time(first_ms - 1)
@@ -103,6 +103,11 @@ impl State {
             table.name,
             exact_time(at_ms)
         )))
+    }
+
+    /// Whether no record of the archive has the latest lag, and none is due. Only a snapshot makes an idle database write one.
+    pub fn archive_lacks_lag(&self, db: DbId, archive: &Archive) -> bool {
+        self.history.journal(db).is_some_and(|journal| archive.lag_position == Some(journal.next))
     }
 
     /// Whether SHOW HISTORY prints `at_ms` as the time of one of the database's changes, or as the moment before it. Such

@@ -86,3 +86,28 @@ async fn any_cluster_names_the_commits_that_a_clock_dated_later_also_after_it_ha
     other.cluster.sql().run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
     check_restore_warns(&db, &other, &moment).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_cluster_learns_of_a_small_step_back_after_the_last_commit() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    db.start_archive("1 SECOND").await?;
+    let time = db.moment().await?.time;
+    clock.lead_by(&site, 50).await?;
+    db.load("t", 1).await?;
+    let moment = Moment { time, rows: db.moment().await?.rows };
+    db.wait_for_archive().await?;
+    clock.lead_by(&site, 0).await?;
+
+    let other = site.peer().await?;
+    other.cluster.sql().run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
+    eventually("the archive has the lag", TIMEOUT, || async {
+        let mut sql = other.cluster.sql();
+        sql.run("DROP DATABASE IF EXISTS past FORCE").await?;
+        let exact = db.restore_to(&moment.time).replace("PROPERTIES (", "PROPERTIES ('exact' = 'true', ");
+        advised(&sql.error(&exact).await?.message)
+    })
+    .await?;
+    check_restore_warns(&db, &other, &moment).await
+}

@@ -114,6 +114,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         | Command::Undo(
             UndoChange::CommitOverwrite(_)
             | UndoChange::Expire
+            | UndoChange::ClockWentBack { .. }
             | UndoChange::GiveWay { .. }
             | UndoChange::Archive { .. }
             | UndoChange::Attach { .. }

@@ -2,7 +2,7 @@
 //!
 //! A jump forward looks like a shutdown. Either is *in doubt* for a day, during which nothing ages by it.
 
-use super::lags::{Lags, TICK_MS};
+use super::lags::{Lags, MIN_LAG_MS, TICK_MS};
 use coffer_stdx::time::Lag;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -148,13 +148,18 @@ impl Clock {
         self.lags.lacks(self.read_ms, now_ms)
     }
 
-    /// Call it before [`Clock::read`].
-    pub(crate) fn note_lag(&mut self, now_ms: u64) {
+    /// Whether two consecutive looks at one clock show that it was set back.
+    pub fn went_back(from_ms: u64, to_ms: u64) -> bool {
+        to_ms.saturating_add(MIN_LAG_MS) < from_ms
+    }
+
+    /// Call it before [`Clock::read`]. Returns the earliest time that the reading newly puts in doubt.
+    pub(crate) fn note_lag(&mut self, now_ms: u64) -> Option<u64> {
         if self.is_step_back(now_ms) {
             self.lags.forget_after(now_ms);
-        } else if !self.is_unused() {
-            self.lags.note(self.read_ms, self.issued_ms, now_ms);
+            return None;
         }
+        if self.is_unused() { None } else { self.lags.note(self.read_ms, self.issued_ms, now_ms) }
     }
 
     fn is_step_back(&self, now_ms: u64) -> bool {

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 /// An idle leader logs its time at this interval.
 pub(super) const TICK_MS: u64 = 60_000;
 /// A reading that is further behind the highest one shows that the clock went back.
-const MIN_LAG_MS: u64 = 2_000;
+pub(super) const MIN_LAG_MS: u64 = 2_000;
 /// For how long a gap or a step back can be paired with the other.
 const PAIRING_MS: u64 = 86_400_000;
 /// With more lags, the two oldest are merged.
@@ -52,14 +52,20 @@ impl Lags {
     }
 
     /// Notes a reading that is not a step back of over ten minutes. No change is dated later than `issued_ms`.
-    pub(super) fn note(&mut self, highest_ms: u64, issued_ms: u64, now_ms: u64) {
+    /// Returns the earliest time that this newly puts in doubt.
+    pub(super) fn note(&mut self, highest_ms: u64, issued_ms: u64, now_ms: u64) -> Option<u64> {
         self.gaps.retain(|gap| now_ms < gap.at_ms + PAIRING_MS);
         self.back.take_if(|back| now_ms >= back.at_ms + PAIRING_MS);
-        if now_ms >= highest_ms + TICK_MS + MIN_LAG_MS {
-            self.note_gap(Move { at_ms: now_ms, size_ms: now_ms - highest_ms });
+        let found = if now_ms >= highest_ms + TICK_MS + MIN_LAG_MS {
+            Vec::from_iter(self.note_gap(Move { at_ms: now_ms, size_ms: now_ms - highest_ms }))
         } else if now_ms + MIN_LAG_MS < highest_ms {
-            self.note_step_back(highest_ms - now_ms, highest_ms.max(issued_ms), now_ms);
-        }
+            self.note_step_back(highest_ms - now_ms, highest_ms.max(issued_ms), now_ms)
+        } else {
+            return None;
+        };
+        let start_ms = found.iter().filter(|lag| !self.knows(lag)).map(|lag| lag.start_ms).min();
+        found.into_iter().for_each(|lag| self.add(lag));
+        start_ms
     }
 
     /// Forgets the times that a step back of over ten minutes to `now_ms` has undone.
@@ -69,32 +75,41 @@ impl Lags {
     }
 
     /// If the gap has corrected a clock that was behind, the commits since its step back are dated too early.
-    fn note_gap(&mut self, gap: Move) {
-        if let Some(back) = self.back {
-            self.add(Lag::early(back.at_ms, gap.at_ms, gap.size_ms.min(back.size_ms)));
-        }
+    fn note_gap(&mut self, gap: Move) -> Option<Lag> {
         self.gaps.push(gap);
         self.gaps.sort_by_key(|gap| Reverse(gap.size_ms));
         self.gaps.truncate(MAX_GAPS);
+        self.back.map(|back| Lag::early(back.at_ms, gap.at_ms, gap.size_ms.min(back.size_ms)))
     }
 
-    fn note_step_back(&mut self, seen_ms: u64, end_ms: u64, now_ms: u64) {
-        // An idle leader may have looked at its clock only a tick after that went back.
+    fn note_step_back(&mut self, seen_ms: u64, end_ms: u64, now_ms: u64) -> Vec<Lag> {
+        // The first reading may come well after the step, for example from a new leader.
         let start_ms = now_ms.saturating_sub(TICK_MS);
-        self.add(Lag::late(start_ms, end_ms, end_ms - start_ms));
+        let mut found = vec![Lag::late(start_ms, end_ms, end_ms - start_ms)];
         // Frontends whose clocks differ by seconds would otherwise put a day in doubt after each restart.
         if seen_ms <= TICK_MS {
-            return;
+            return found;
         }
         // The time since the reading before, which may include a fail-over, hides part of the step.
         let size_ms = seen_ms + 2 * TICK_MS;
         // If the step has corrected a clock that was ahead, the commits since its gap are dated too late.
-        for gap in self.gaps.clone() {
+        for gap in &self.gaps {
             let size_ms = size_ms.min(gap.size_ms);
-            self.add(Lag::late(gap.at_ms - size_ms, end_ms, size_ms));
+            found.push(Lag::late(gap.at_ms - size_ms, end_ms, size_ms));
         }
         let back = self.back.get_or_insert(Move { at_ms: now_ms, size_ms });
         back.size_ms = back.size_ms.max(size_ms);
+        found
+    }
+
+    /// Each commit during a lag moves its end by a millisecond, which does not make it a new one.
+    fn knows(&self, lag: &Lag) -> bool {
+        self.periods.iter().any(|known| {
+            known.start_ms <= lag.start_ms
+                && lag.end_ms <= known.end_ms + MIN_LAG_MS
+                && known.overlaps(lag)
+                && lag.late_ms.max(lag.early_ms) <= known.late_ms.max(known.early_ms) + MIN_LAG_MS
+        })
     }
 
     fn add(&mut self, lag: Lag) {

@@ -52,4 +52,9 @@ pub enum UndoChange {
     Detached {
         db: DbId,
     },
+    /// What the leader's clock showed just before and after it was set back.
+    ClockWentBack {
+        from_ms: u64,
+        to_ms: u64,
+    },
 }

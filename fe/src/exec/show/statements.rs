@@ -12,6 +12,7 @@ use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::as_of;
 use coffer_proto::ids::TableId;
+use coffer_stdx::time::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_STATEMENTS: usize = 1_000;
@@ -29,7 +30,7 @@ pub(in crate::exec) async fn show(context: &Context, session: &Session, rest: &s
             Ok(set)
         }
         (name, "") => Ok(statements(&state, state.database(name)?)),
-        (name, time) => rows(context, &state, state.database(name)?, as_of::parse(time, "UTC")?).await,
+        (name, time) => rows(context, &state, state.database(name)?, time).await,
     }
 }
 
@@ -56,7 +57,7 @@ fn kind<'a>(entry: &'a Entry, names: &BTreeMap<TableId, &str>) -> &'a str {
 /// The table of a commit, while its history has that commit. An archive or another table may keep the entry for longer.
 fn live_table<'a>(state: &State, database: &'a Database, entry: &Entry) -> Option<&'a str> {
     let Some(Previous::Version { table, .. }) = entry.previous.first() else { return None };
-    let start_ms = state.window_start_ms(database.id, *table, coffer_stdx::time::now_ms());
+    let start_ms = state.window_start_ms(database.id, *table, now_ms());
     Some(&database.tables.get(table).filter(|_| entry.at_ms >= start_ms)?.name)
 }
 
@@ -101,11 +102,17 @@ fn statements(state: &State, database: &Database) -> RowSet {
     set
 }
 
-/// One row for each live table and view, and for each name that a table had after `at_ms` and none has now.
-async fn rows(context: &Context, state: &State, database: &Database, at_ms: u64) -> Result<RowSet> {
+/// One row for each live table and view, and for each name that a table had after `time` and none has now.
+async fn rows(context: &Context, state: &State, database: &Database, time: &str) -> Result<RowSet> {
+    let at_ms = as_of::parse(time, "UTC")?;
     let mut set =
         RowSet::new(["Table", "Type", "Changed", "RowsThen", "RowsNow", "LacksPartition", "Message", "LaterCommits"]);
-    for one in past_rows::compare(&context.backup(), state, database, at_ms).await {
+    for mut one in past_rows::compare(&context.backup(), state, database, at_ms).await {
+        if let Some(table) = database.table(&one.table).filter(|_| one.has_changed.is_ok())
+            && let Err(doubt) = state.check_no_lag(database.id, table, at_ms, as_of::has_fraction(time), now_ms())
+        {
+            (one.has_changed, one.rows_then, one.lacks_partition) = (Err(doubt), None, false);
+        }
         let table = database.table(&one.table).filter(|_| one.has_changed.is_ok());
         set.rows.push(vec![
             Some(one.table),

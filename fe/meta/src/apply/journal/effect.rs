@@ -52,7 +52,9 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         Command::Undo(UndoChange::Archive { db, .. }) => Effect::Progress(*db),
         Command::Schedule { change: ScheduleChange::Alter { .. } | ScheduleChange::Drop, .. }
         | Command::PurgeTransactions { .. }
-        | Command::Undo(UndoChange::Expire | UndoChange::GiveWay { .. }) => Effect::Expire,
+        | Command::Undo(UndoChange::Expire | UndoChange::ClockWentBack { .. } | UndoChange::GiveWay { .. }) => {
+            Effect::Expire
+        }
         // The stamp names the user for the repository's log.
         _ if policy::Before::of(state, command).is_some() => Effect::Expire,
         Command::Settle(settlement) if !settlement.forward.is_empty() => Effect::Restart,

@@ -11,8 +11,12 @@ const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 
 /// Records a reading of the leader's clock.
 pub(super) fn advance(state: &mut State, now_ms: u64) {
-    if state.rules >= COMPARISONS {
-        state.history.clock.note_lag(now_ms);
+    if state.rules >= COMPARISONS
+        && let Some(start_ms) = state.history.clock.note_lag(now_ms)
+    {
+        for journal in state.history.journals.values_mut().filter(|journal| journal.issued_ms >= start_ms) {
+            journal.archives.values_mut().for_each(|archive| archive.lag_position = Some(journal.next));
+        }
     }
     if state.rules >= RECOVERY_POINTS {
         match state.history.clock.read(now_ms) {
@@ -39,6 +43,16 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
         restart(state, now_ms, WENT_BACK);
     }
     state.history.clock_ms = state.history.clock_ms.max(now_ms);
+}
+
+/// Records the readings on both sides of a step back. The command's stamp has already dealt with a step of over ten minutes,
+/// and with any such step that came before the command was logged.
+pub(in crate::apply) fn clock_went_back(state: &mut State, from_ms: u64, to_ms: u64) {
+    let read_ms = state.history.clock.read_ms;
+    if from_ms.max(read_ms) - to_ms.min(read_ms) <= MAX_SKEW_MS {
+        advance(state, from_ms);
+        advance(state, to_ms);
+    }
 }
 
 /// Forgets all history before `now_ms`, and ends every timeline.

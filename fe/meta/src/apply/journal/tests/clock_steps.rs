@@ -1,6 +1,7 @@
 //! The times of changes and backups, and what expires, under bursts and wrong clocks.
 
 use super::*;
+use crate::catalog::clock::Clock;
 use coffer_stdx::time::Lag;
 
 const DAY: u64 = 24 * HOUR;
@@ -67,17 +68,26 @@ fn checked_past(sample: &Sample, at_ms: u64, has_fraction: bool, now_ms: u64) ->
     past(sample, at_ms, now_ms)
 }
 
+fn went_back(sample: &mut Sample, from_ms: u64, to_ms: u64, logged_ms: u64) {
+    sample.ok(&stamped(logged_ms, Command::Undo(UndoChange::ClockWentBack { from_ms, to_ms })));
+}
+
 /// The clock is wrong for about half an hour, which may begin with an outage.
 #[test]
 fn time_travel_has_the_commits_made_by_a_true_time_or_names_times_on_both_sides_of_them() {
     for seed in 0..60_u64 {
-        let error_ms = [125_000, 300_000, 570_000, -125_000, -300_000, -570_000][seed as usize % 6];
+        let error_ms = [70_000, 90_000, 300_000, 570_000, -70_000, -90_000, -300_000, -570_000][seed as usize / 2 % 8];
         let wrong = 700 + seed * 3..2_400 + seed * 7;
         let outage = wrong.start - if error_ms > 0 && seed % 4 < 2 { 200 } else { 0 }..wrong.start;
         let (mut sample, mut made, mut now_ms, mut looked) = (started(), Vec::new(), START, 0);
         for second in (1..3_500).filter(|second| !outage.contains(second)) {
             let true_ms = START + second * 1_000;
+            let from_ms = now_ms;
             now_ms = true_ms.saturating_add_signed(if wrong.contains(&second) { error_ms } else { 0 });
+            if Clock::went_back(from_ms, now_ms) {
+                went_back(&mut sample, from_ms, now_ms, now_ms);
+                looked = second;
+            }
             if second % (47 + seed * 5) == 0 {
                 load(&mut sample, "p1", now_ms);
                 made.push((true_ms + 500, versions(sample.table())));
@@ -121,6 +131,69 @@ fn only_a_time_with_a_fraction_stands_for_the_change_that_carries_it() {
     }
     let results = [true, false].map(|has_fraction| checked_past(&sample, START + 30_999, has_fraction, START + 90_000));
     assert_eq!(results.map(|result| result.is_ok()), [true, false]);
+}
+
+#[test]
+fn a_time_from_before_a_small_step_back_never_has_a_later_commit() {
+    let mut sample = started();
+    load(&mut sample, "p1", START + 1_000);
+    let before = versions(sample.table());
+    went_back(&mut sample, START + 50_000, START + 20_000, START + 20_000);
+    load(&mut sample, "p1", START + 25_000);
+    assert_eq!(past(&sample, START + 45_000, START + 90_000).unwrap(), before);
+    assert!(checked_past(&sample, START + 45_000, false, START + 90_000).is_err(), "the clock showed it twice");
+}
+
+#[test]
+fn a_report_of_a_step_back_never_causes_a_jump_or_a_setback() {
+    let (from_ms, small_ms, large_ms) = (START + 50_000, START + 20_000, START - HOUR);
+    for (to_ms, logged_ms) in [(large_ms, large_ms), (small_ms, large_ms), (small_ms, FUTURE)] {
+        let (mut reported, mut unreported) = (started(), started());
+        went_back(&mut reported, from_ms, to_ms, logged_ms);
+        expire(&mut unreported, logged_ms);
+        assert_eq!(reported.state.history.clock(), unreported.state.history.clock());
+    }
+}
+
+#[test]
+fn a_second_step_back_does_not_hide_commits_that_are_dated_too_early() {
+    let mut sample = started();
+    expire(&mut sample, START + 60_000);
+    went_back(&mut sample, START + 100_000, START - 200_000, START - 200_000);
+    (-2..4).for_each(|minute| expire(&mut sample, START.saturating_add_signed(minute * 60_000)));
+    load(&mut sample, "p1", START + 200_000);
+    expire(&mut sample, START + 520_000);
+    went_back(&mut sample, START + 530_000, START + 400_000, START + 400_000);
+    load(&mut sample, "p1", START + 401_000);
+    let refusal = checked_past(&sample, START + 402_000, false, START + 403_000).unwrap_err();
+    assert!(refusal.to_string().contains("may have been behind"), "{refusal}");
+}
+
+#[test]
+fn an_archive_lacks_a_lag_of_its_commits_until_a_later_change_or_snapshot() {
+    let lacks = |sample: &Sample| sample.state.archive_lacks_lag(sample.db, archive(sample).unwrap());
+    let mut sample = archiving();
+    (1..=10).for_each(|minute| expire(&mut sample, START + minute * 60_000));
+    expire(&mut sample, START + 590_000);
+    assert!(!lacks(&sample), "none of its times is in doubt");
+
+    load(&mut sample, "p1", START + 640_000);
+    expire(&mut sample, START + 620_000);
+    assert!(lacks(&sample));
+    load(&mut sample, "p1", START + 621_000);
+    expire(&mut sample, START + 622_000);
+    assert!(!lacks(&sample), "the load's record will have the lag");
+
+    expire(&mut sample, START + 600_000);
+    assert!(lacks(&sample));
+    let (db, schedule, now_ms) = (sample.db, "s".to_owned(), START + 601_000);
+    sample.ok(&Command::Undo(UndoChange::Archive { db, schedule, step: ArchiveStep::RequestSnapshot, now_ms }));
+    let ticket = sample.state.find_schedule("s").unwrap().targets[&"db".to_owned()].ticket.unwrap();
+    sample.state.backups.clear();
+    let backup = Box::new(crate::command::NewBackup { label: "next".to_owned(), ..sample.new_backup() });
+    let change = ScheduleChange::Start { ticket, backup };
+    sample.ok(&stamped(now_ms, Command::Schedule { id: "s".to_owned(), change, now_ms }));
+    assert!(!lacks(&sample));
 }
 
 #[test]
