@@ -2,7 +2,7 @@
 
 use crate::attachment::locate::Locator;
 use crate::context::Context;
-use coffer_fe_meta::catalog::clock::Clock;
+use coffer_fe_meta::catalog::clock::Step;
 use coffer_fe_meta::command::{Command, UndoChange};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
@@ -17,11 +17,12 @@ use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// Minimum time between two expiries. A busy journal expires its entries as it grows.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the leader looks at its clock. An idle leader's log has too few readings to show a small step back.
+/// How often the leader looks at its clock. An idle leader's log has too few readings to show a small step.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -50,23 +51,24 @@ impl Duty for Journal {
         }
     }
 
-    async fn run(self, chore: Chore, planned_ms: u64) -> Result<()> {
+    async fn run(self, chore: Chore, _: u64) -> Result<()> {
         let change = match chore {
             Chore::LogTime | Chore::Expire => UndoChange::Expire,
-            Chore::WatchClock => next_step_back(planned_ms).await,
+            Chore::WatchClock => UndoChange::ClockStepped(next_step().await),
         };
         self.0.meta.propose(Command::Undo(change)).await.map(drop)
     }
 }
 
-async fn next_step_back(mut from_ms: u64) -> UndoChange {
+async fn next_step() -> Step {
+    let (mut began, mut before_ms) = (Instant::now(), now_ms());
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
-        let to_ms = now_ms();
-        if Clock::went_back(from_ms, to_ms) {
-            return UndoChange::ClockWentBack { from_ms, to_ms };
+        let (ended, after_ms) = (Instant::now(), now_ms());
+        if let Some(step) = Step::between(before_ms, (ended - began).as_millis() as u64, after_ms) {
+            return step;
         }
-        from_ms = to_ms;
+        (began, before_ms) = (ended, after_ms);
     }
 }
 

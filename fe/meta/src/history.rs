@@ -70,15 +70,12 @@ impl State {
 
     /// Fails if the table's rows at `at_ms` depend on whether the clock was wrong. `has_fraction` says that the time was given
     /// with milliseconds, so that it may be one from SHOW HISTORY.
-    pub fn check_no_lag(&self, db: DbId, table: &Table, at_ms: u64, has_fraction: bool, now_ms: u64) -> Result<()> {
+    pub fn check_no_lag(&self, db: DbId, table: &Table, at_ms: u64, has_fraction: bool) -> Result<()> {
         let lags = self.history.clock.lags();
         let (later_ms, earlier_ms) = (Lag::including_time(lags, at_ms), Lag::excluding_time(lags, at_ms));
         if later_ms.or(earlier_ms).is_none() || has_fraction && self.names_change(db, at_ms) {
             return Ok(());
         }
-        // While the clock is still behind the log, `log_time` includes the changes that are dated too late.
-        let read_ms = self.log_time(db, table.id, at_ms, now_ms);
-        let later_ms = later_ms.filter(|_| read_ms == at_ms);
         let between = |from_ms: u64, to_ms: u64| {
             let times = self.changes_of(db, table.id).map(|entry| entry.at_ms);
             times.skip_while(move |ms| *ms > to_ms).take_while(move |ms| *ms > from_ms)
@@ -89,7 +86,7 @@ impl State {
                 exact_time(last_ms)
             )
         });
-        let surplus = earlier_ms.and_then(|earlier_ms| between(earlier_ms, read_ms).last()).map(|first_ms| {
+        let surplus = earlier_ms.and_then(|earlier_ms| between(earlier_ms, at_ms).last()).map(|first_ms| {
             format!(
                 "the clock may have been behind, so later changes may carry earlier times. Use AS OF \"{}\" to leave them out",
                 exact_time(first_ms - 1)

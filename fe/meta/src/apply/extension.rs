@@ -114,7 +114,7 @@ pub(super) fn undo(state: &mut State, change: &UndoChange) -> Result<Outcome> {
         UndoChange::CommitOverwrite(rewrite) => return recycled_rows::commit_overwrite(state, rewrite),
         // `journal::observe` does the work.
         UndoChange::Expire => {}
-        UndoChange::ClockWentBack { from_ms, to_ms } => journal::clock_went_back(state, *from_ms, *to_ms),
+        UndoChange::ClockStepped(step) => journal::clock_stepped(state, *step),
         UndoChange::GiveWay { tables, is_urgent, now_ms } => journal::give_way(state, tables, *is_urgent, *now_ms),
         UndoChange::Archive { db, schedule, step, now_ms } => {
             return archive::step(state, *db, schedule, step, *now_ms);

@@ -114,7 +114,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
         | Command::Undo(
             UndoChange::CommitOverwrite(_)
             | UndoChange::Expire
-            | UndoChange::ClockWentBack { .. }
+            | UndoChange::ClockStepped(_)
             | UndoChange::GiveWay { .. }
             | UndoChange::Archive { .. }
             | UndoChange::Attach { .. }

@@ -24,6 +24,13 @@ pub struct Step {
 }
 
 impl Step {
+    /// The step, if a clock showed `after_ms` when `elapsed_ms` had passed since it showed `before_ms`.
+    pub fn between(before_ms: u64, elapsed_ms: u64, after_ms: u64) -> Option<Step> {
+        // The process may have been frozen between a reading and the measurement, which must not look like a step back.
+        let from_ms = if after_ms < before_ms { before_ms } else { after_ms.min(before_ms + elapsed_ms) };
+        Some(Step { from_ms, to_ms: after_ms }).filter(|step| step.size_ms() > MIN_LAG_MS)
+    }
+
     pub fn size_ms(&self) -> u64 {
         self.to_ms.abs_diff(self.from_ms)
     }
@@ -148,9 +155,13 @@ impl Clock {
         self.lags.lacks(self.read_ms, now_ms)
     }
 
-    /// Whether two consecutive looks at one clock show that it was set back.
-    pub fn went_back(from_ms: u64, to_ms: u64) -> bool {
-        to_ms.saturating_add(MIN_LAG_MS) < from_ms
+    /// Notes what the leader has seen of a step, beyond the readings. Returns the earliest time that is newly in doubt.
+    pub(crate) fn note_step(&mut self, Step { from_ms, to_ms }: Step) -> Option<u64> {
+        if from_ms < to_ms {
+            self.lags.note_gap(from_ms, to_ms)
+        } else {
+            self.lags.note_unlogged(self.read_ms, from_ms)
+        }
     }
 
     /// Call it before [`Clock::read`]. Returns the earliest time that the reading newly puts in doubt.

@@ -17,24 +17,40 @@ const PAIRING_MS: u64 = 86_400_000;
 const MAX_LAGS: usize = 256;
 /// How many gaps are remembered. The longest stay.
 const MAX_GAPS: usize = 16;
+/// With more steps back, the two oldest are merged.
+const MAX_STEPS_BACK: usize = 16;
+/// A commit may show a step before the leader reports it. Steps to times that differ by no more are the same one.
+const SAME_STEP_MS: u64 = 5_000;
 
-/// A gap or a step back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Move {
+struct Gap {
     /// The reading that showed it.
     at_ms: u64,
     /// How far the clock may have been set.
     size_ms: u64,
 }
 
+/// A step back, with any others that came before the clock had caught up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct StepBack {
+    /// The highest reading before it.
+    from_ms: u64,
+    /// The lowest reading after it.
+    to_ms: u64,
+    /// How far the clock may have been set.
+    size_ms: u64,
+    /// The sum of the gaps since.
+    gaps_ms: u64,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lags {
     /// Oldest first.
     periods: Vec<Lag>,
-    /// The intervals between readings that were too long for an idle leader.
-    gaps: Vec<Move>,
-    /// The first step back that can still be paired, with the size of the largest one since.
-    back: Option<Move>,
+    /// The steps forward, and the intervals between readings that were too long for an idle leader.
+    gaps: Vec<Gap>,
+    /// The steps back of over a minute that can still be paired, oldest first.
+    steps_back: Vec<StepBack>,
 }
 
 impl Lags {
@@ -52,54 +68,91 @@ impl Lags {
     }
 
     /// Notes a reading that is not a step back of over ten minutes. No change is dated later than `issued_ms`.
-    /// Returns the earliest time that this newly puts in doubt.
+    /// Like the next two functions, it returns the earliest time that is newly in doubt.
     pub(super) fn note(&mut self, highest_ms: u64, issued_ms: u64, now_ms: u64) -> Option<u64> {
         self.gaps.retain(|gap| now_ms < gap.at_ms + PAIRING_MS);
-        self.back.take_if(|back| now_ms >= back.at_ms + PAIRING_MS);
-        let found = if now_ms >= highest_ms + TICK_MS + MIN_LAG_MS {
-            Vec::from_iter(self.note_gap(Move { at_ms: now_ms, size_ms: now_ms - highest_ms }))
+        self.steps_back.retain(|step| now_ms < step.from_ms + PAIRING_MS);
+        if now_ms >= highest_ms + TICK_MS + MIN_LAG_MS {
+            self.note_gap(highest_ms, now_ms)
         } else if now_ms + MIN_LAG_MS < highest_ms {
-            self.note_step_back(highest_ms - now_ms, highest_ms.max(issued_ms), now_ms)
+            self.note_step_back(highest_ms, highest_ms.max(issued_ms), now_ms)
         } else {
-            return None;
-        };
-        let start_ms = found.iter().filter(|lag| !self.knows(lag)).map(|lag| lag.start_ms).min();
-        found.into_iter().for_each(|lag| self.add(lag));
-        start_ms
+            None
+        }
+    }
+
+    /// If the gap has corrected a clock that was behind, the commits since its step back are dated too early.
+    pub(super) fn note_gap(&mut self, from_ms: u64, to_ms: u64) -> Option<u64> {
+        let same = self.gaps.extract_if(.., |gap| gap.at_ms.abs_diff(to_ms) <= SAME_STEP_MS);
+        let known_ms = same.map(|gap| gap.size_ms).max().unwrap_or(0);
+        let size_ms = known_ms.max(to_ms - from_ms);
+        self.gaps.push(Gap { at_ms: to_ms, size_ms });
+        self.gaps.sort_by_key(|gap| Reverse(gap.size_ms));
+        self.gaps.truncate(MAX_GAPS);
+        self.steps_back.iter_mut().for_each(|step| step.gaps_ms += size_ms - known_ms);
+        let early_ms = self.steps_back.first()?.gaps_ms.min(self.steps_back_ms());
+        let start_ms = self.steps_back.iter().map(|step| step.to_ms).min()?;
+        self.add_all([Lag::early(start_ms, to_ms.max(start_ms), early_ms)])
+    }
+
+    /// The clock had reached `from_ms` when it went back, but the log has only `highest_ms`. A commit that came between the
+    /// step and its report is dated before the times in between, although it was made after them.
+    pub(super) fn note_unlogged(&mut self, highest_ms: u64, from_ms: u64) -> Option<u64> {
+        let start_ms = highest_ms.saturating_sub(MIN_LAG_MS);
+        self.add_all((from_ms > highest_ms + MIN_LAG_MS).then(|| Lag::early(start_ms, from_ms, from_ms - start_ms)))
     }
 
     /// Forgets the times that a step back of over ten minutes to `now_ms` has undone.
     pub(super) fn forget_after(&mut self, now_ms: u64) {
         self.periods.retain(|lag| lag.start_ms <= now_ms);
-        (self.gaps, self.back) = (Vec::new(), None);
+        (self.gaps, self.steps_back) = (Vec::new(), Vec::new());
     }
 
-    /// If the gap has corrected a clock that was behind, the commits since its step back are dated too early.
-    fn note_gap(&mut self, gap: Move) -> Option<Lag> {
-        self.gaps.push(gap);
-        self.gaps.sort_by_key(|gap| Reverse(gap.size_ms));
-        self.gaps.truncate(MAX_GAPS);
-        self.back.map(|back| Lag::early(back.at_ms, gap.at_ms, gap.size_ms.min(back.size_ms)))
-    }
-
-    fn note_step_back(&mut self, seen_ms: u64, end_ms: u64, now_ms: u64) -> Vec<Lag> {
+    fn note_step_back(&mut self, from_ms: u64, end_ms: u64, to_ms: u64) -> Option<u64> {
         // The first reading may come well after the step, for example from a new leader.
-        let start_ms = now_ms.saturating_sub(TICK_MS);
+        let start_ms = to_ms.saturating_sub(TICK_MS);
         let mut found = vec![Lag::late(start_ms, end_ms, end_ms - start_ms)];
         // Frontends whose clocks differ by seconds would otherwise put a day in doubt after each restart.
-        if seen_ms <= TICK_MS {
-            return found;
+        if from_ms - to_ms > TICK_MS {
+            // The time since the reading before, which may include a fail-over, hides part of the step.
+            self.remember(StepBack { from_ms, to_ms, size_ms: from_ms - to_ms + 2 * TICK_MS, gaps_ms: 0 });
+            // If the step has corrected a clock that was ahead, the commits since its gap are dated too late.
+            let late_ms = self.steps_back_ms().min(self.gaps.iter().map(|gap| gap.size_ms).sum());
+            let since = |gap: &Gap| Lag::late(gap.at_ms - late_ms.min(gap.size_ms), end_ms, late_ms);
+            found.extend(self.gaps.iter().map(since));
         }
-        // The time since the reading before, which may include a fail-over, hides part of the step.
-        let size_ms = seen_ms + 2 * TICK_MS;
-        // If the step has corrected a clock that was ahead, the commits since its gap are dated too late.
-        for gap in &self.gaps {
-            let size_ms = size_ms.min(gap.size_ms);
-            found.push(Lag::late(gap.at_ms - size_ms, end_ms, size_ms));
+        self.add_all(found)
+    }
+
+    fn remember(&mut self, step: StepBack) {
+        match self.steps_back.last_mut() {
+            Some(last) if last.from_ms == step.from_ms || last.to_ms.abs_diff(step.to_ms) <= SAME_STEP_MS => {
+                (last.from_ms, last.to_ms) = (step.from_ms, last.to_ms.min(step.to_ms));
+                last.size_ms = last.size_ms.max(step.size_ms);
+            }
+            _ => self.steps_back.push(step),
         }
-        let back = self.back.get_or_insert(Move { at_ms: now_ms, size_ms });
-        back.size_ms = back.size_ms.max(size_ms);
-        found
+        if self.steps_back.len() > MAX_STEPS_BACK {
+            let (oldest, next) = (self.steps_back.remove(0), &mut self.steps_back[0]);
+            (next.to_ms, next.gaps_ms) = (next.to_ms.min(oldest.to_ms), oldest.gaps_ms);
+            next.size_ms += oldest.size_ms;
+        }
+    }
+
+    /// A clock may be set, or corrected, in several steps.
+    fn steps_back_ms(&self) -> u64 {
+        self.steps_back.iter().map(|step| step.size_ms).sum()
+    }
+
+    fn add_all(&mut self, lags: impl IntoIterator<Item = Lag>) -> Option<u64> {
+        let mut start_ms = None;
+        for lag in lags {
+            if !self.knows(&lag) {
+                start_ms = Some(lag.start_ms.min(start_ms.unwrap_or(u64::MAX)));
+            }
+            self.add(lag);
+        }
+        start_ms
     }
 
     /// Each commit during a lag moves its end by a millisecond, which does not make it a new one.

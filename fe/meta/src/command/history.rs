@@ -4,6 +4,7 @@
 use super::archive::ArchiveStep;
 use super::write::Rewrite;
 use crate::catalog::attachment::Attachment;
+use crate::catalog::clock::Step;
 use crate::catalog::database::Database;
 use crate::definition::Placement;
 use coffer_proto::ids::{DbId, PartitionId, TableId};
@@ -52,9 +53,6 @@ pub enum UndoChange {
     Detached {
         db: DbId,
     },
-    /// What the leader's clock showed just before and after it was set back.
-    ClockWentBack {
-        from_ms: u64,
-        to_ms: u64,
-    },
+    /// What the leader's clock showed just before and after it was set.
+    ClockStepped(Step),
 }

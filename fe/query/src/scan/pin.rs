@@ -133,7 +133,7 @@ impl Pinned {
             let at = |time: &String| {
                 let at_ms = as_of::parse_at(time, &clock.zone, clock.now_ms)?;
                 let past = state.table_at(database, table, at_ms, clock.now_ms)?;
-                state.check_no_lag(database.id, table, at_ms, as_of::has_fraction(time), clock.now_ms).map(|()| past)
+                state.check_no_lag(database.id, table, at_ms, as_of::has_fraction(time)).map(|()| past)
             };
             let past = part.and_then(|part| part.as_of.as_ref()).map(at).transpose()?;
             let table = past.as_ref().unwrap_or(table);

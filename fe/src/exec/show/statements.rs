@@ -12,7 +12,6 @@ use coffer_fe_meta::history::exact_time;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::as_of;
 use coffer_proto::ids::TableId;
-use coffer_stdx::time::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_STATEMENTS: usize = 1_000;
@@ -57,7 +56,7 @@ fn kind<'a>(entry: &'a Entry, names: &BTreeMap<TableId, &str>) -> &'a str {
 /// The table of a commit, while its history has that commit. An archive or another table may keep the entry for longer.
 fn live_table<'a>(state: &State, database: &'a Database, entry: &Entry) -> Option<&'a str> {
     let Some(Previous::Version { table, .. }) = entry.previous.first() else { return None };
-    let start_ms = state.window_start_ms(database.id, *table, now_ms());
+    let start_ms = state.window_start_ms(database.id, *table, coffer_stdx::time::now_ms());
     Some(&database.tables.get(table).filter(|_| entry.at_ms >= start_ms)?.name)
 }
 
@@ -109,7 +108,7 @@ async fn rows(context: &Context, state: &State, database: &Database, time: &str)
         RowSet::new(["Table", "Type", "Changed", "RowsThen", "RowsNow", "LacksPartition", "Message", "LaterCommits"]);
     for mut one in past_rows::compare(&context.backup(), state, database, at_ms).await {
         if let Some(table) = database.table(&one.table).filter(|_| one.has_changed.is_ok())
-            && let Err(doubt) = state.check_no_lag(database.id, table, at_ms, as_of::has_fraction(time), now_ms())
+            && let Err(doubt) = state.check_no_lag(database.id, table, at_ms, as_of::has_fraction(time))
         {
             (one.has_changed, one.rows_then, one.lacks_partition) = (Err(doubt), None, false);
         }

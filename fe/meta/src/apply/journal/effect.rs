@@ -52,7 +52,7 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         Command::Undo(UndoChange::Archive { db, .. }) => Effect::Progress(*db),
         Command::Schedule { change: ScheduleChange::Alter { .. } | ScheduleChange::Drop, .. }
         | Command::PurgeTransactions { .. }
-        | Command::Undo(UndoChange::Expire | UndoChange::ClockWentBack { .. } | UndoChange::GiveWay { .. }) => {
+        | Command::Undo(UndoChange::Expire | UndoChange::ClockStepped(_) | UndoChange::GiveWay { .. }) => {
             Effect::Expire
         }
         // The stamp names the user for the repository's log.

@@ -20,7 +20,7 @@ use coffer_proto::ids::{DbId, JobId, TableId, TransactionId};
 use effect::Effect;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) use time::{clock_went_back, restart};
+pub(super) use time::{clock_stepped, restart};
 
 /// Whether the leader must wrap `command` in [`Command::Stamped`].
 pub fn needs_stamp(state: &State, command: &Command) -> bool {

@@ -1,6 +1,6 @@
 //! Follows the leader's clock, and gives changes and backups their times.
 
-use crate::catalog::clock::{MAX_SKEW_MS, Redating, Verdict};
+use crate::catalog::clock::{MAX_SKEW_MS, Redating, Step, Verdict};
 use crate::catalog::history::Journal;
 use crate::catalog::job::BackupState;
 use crate::feature_version::{COMPARISONS, RECOVERY_POINTS};
@@ -11,12 +11,9 @@ const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 
 /// Records a reading of the leader's clock.
 pub(super) fn advance(state: &mut State, now_ms: u64) {
-    if state.rules >= COMPARISONS
-        && let Some(start_ms) = state.history.clock.note_lag(now_ms)
-    {
-        for journal in state.history.journals.values_mut().filter(|journal| journal.issued_ms >= start_ms) {
-            journal.archives.values_mut().for_each(|archive| archive.lag_position = Some(journal.next));
-        }
+    if state.rules >= COMPARISONS {
+        let start_ms = state.history.clock.note_lag(now_ms);
+        mark_archives(state, start_ms);
     }
     if state.rules >= RECOVERY_POINTS {
         match state.history.clock.read(now_ms) {
@@ -45,13 +42,26 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
     state.history.clock_ms = state.history.clock_ms.max(now_ms);
 }
 
-/// Records the readings on both sides of a step back. The command's stamp has already dealt with a step of over ten minutes,
-/// and with any such step that came before the command was logged.
-pub(in crate::apply) fn clock_went_back(state: &mut State, from_ms: u64, to_ms: u64) {
+/// Records a step that the leader has seen. The command's stamp has already dealt with a step of over ten minutes, and with
+/// any such step that came before the command was logged.
+pub(in crate::apply) fn clock_stepped(state: &mut State, step: Step) {
     let read_ms = state.history.clock.read_ms;
-    if from_ms.max(read_ms) - to_ms.min(read_ms) <= MAX_SKEW_MS {
-        advance(state, from_ms);
-        advance(state, to_ms);
+    if step.from_ms.max(step.to_ms).max(read_ms) - step.from_ms.min(step.to_ms).min(read_ms) > MAX_SKEW_MS {
+        return;
+    }
+    let start_ms = state.history.clock.note_step(step);
+    mark_archives(state, start_ms);
+    if step.to_ms < step.from_ms {
+        advance(state, step.from_ms);
+        advance(state, step.to_ms);
+    }
+}
+
+/// The archives that have times from `start_ms` on need a record with the lag that begins there.
+fn mark_archives(state: &mut State, start_ms: Option<u64>) {
+    let Some(start_ms) = start_ms else { return };
+    for journal in state.history.journals.values_mut().filter(|journal| journal.issued_ms >= start_ms) {
+        journal.archives.values_mut().for_each(|archive| archive.lag_position = Some(journal.next));
     }
 }
 

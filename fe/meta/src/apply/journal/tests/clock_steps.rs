@@ -1,7 +1,7 @@
 //! The times of changes and backups, and what expires, under bursts and wrong clocks.
 
 use super::*;
-use crate::catalog::clock::Clock;
+use crate::catalog::clock::Step;
 use coffer_stdx::time::Lag;
 
 const DAY: u64 = 24 * HOUR;
@@ -64,31 +64,35 @@ fn a_lag_is_remembered_after_its_commits_have_expired() {
 }
 
 fn checked_past(sample: &Sample, at_ms: u64, has_fraction: bool, now_ms: u64) -> Result<Vec<(u64, u64)>> {
-    sample.state.check_no_lag(sample.db, sample.table(), at_ms, has_fraction, now_ms)?;
+    sample.state.check_no_lag(sample.db, sample.table(), at_ms, has_fraction)?;
     past(sample, at_ms, now_ms)
 }
 
-fn went_back(sample: &mut Sample, from_ms: u64, to_ms: u64, logged_ms: u64) {
-    sample.ok(&stamped(logged_ms, Command::Undo(UndoChange::ClockWentBack { from_ms, to_ms })));
+fn stepped(sample: &mut Sample, from_ms: u64, to_ms: u64, logged_ms: u64) {
+    sample.ok(&stamped(logged_ms, Command::Undo(UndoChange::ClockStepped(Step { from_ms, to_ms }))));
 }
 
-/// The clock is wrong for about half an hour, which may begin with an outage.
+/// The clock is wrong for about half an hour, which may begin with an outage. It is set, and corrected, in one step or two.
 #[test]
 fn time_travel_has_the_commits_made_by_a_true_time_or_names_times_on_both_sides_of_them() {
-    for seed in 0..60_u64 {
-        let error_ms = [70_000, 90_000, 300_000, 570_000, -70_000, -90_000, -300_000, -570_000][seed as usize / 2 % 8];
-        let wrong = 700 + seed * 3..2_400 + seed * 7;
-        let outage = wrong.start - if error_ms > 0 && seed % 4 < 2 { 200 } else { 0 }..wrong.start;
+    for seed in 0..96_u64 {
+        let error_ms = [70_000, 90_000, 300_000, 570_000, -70_000, -90_000, -300_000, -570_000_i64][seed as usize % 8];
+        let wrong = 700 + seed * 3..2_400 + seed * 5;
+        let outage = wrong.start - if error_ms > 0 && seed / 8 % 2 == 0 { 200 } else { 0 }..wrong.start;
+        let halves = if error_ms.abs() < 300_000 { [(0, 0); 3] } else { [(0, 0), (400, 0), (0, 400)] };
+        let (slow_start, slow_end) = halves[seed as usize / 16 % 3];
+        let whole = wrong.start + slow_start..wrong.end - slow_end;
         let (mut sample, mut made, mut now_ms, mut looked) = (started(), Vec::new(), START, 0);
-        for second in (1..3_500).filter(|second| !outage.contains(second)) {
-            let true_ms = START + second * 1_000;
-            let from_ms = now_ms;
-            now_ms = true_ms.saturating_add_signed(if wrong.contains(&second) { error_ms } else { 0 });
-            if Clock::went_back(from_ms, now_ms) {
-                went_back(&mut sample, from_ms, now_ms, now_ms);
+        for second in (1..3_600).filter(|second| !outage.contains(second)) {
+            let (true_ms, before_ms) = (START + second * 1_000, now_ms);
+            let shares = i64::from(wrong.contains(&second)) + i64::from(whole.contains(&second));
+            now_ms = true_ms.saturating_add_signed(error_ms / 2 * shares);
+            let is_restart = !outage.is_empty() && second == outage.end;
+            if let Some(step) = Step::between(before_ms, 1_000, now_ms).filter(|_| !is_restart) {
+                stepped(&mut sample, step.from_ms, step.to_ms, now_ms);
                 looked = second;
             }
-            if second % (47 + seed * 5) == 0 {
+            if second % (47 + seed * 3) == 0 {
                 load(&mut sample, "p1", now_ms);
                 made.push((true_ms + 500, versions(sample.table())));
                 looked = second;
@@ -111,7 +115,7 @@ fn time_travel_has_the_commits_made_by_a_true_time_or_names_times_on_both_sides_
                 let named = |ms: &u64| error.to_string().contains(&format!("\"{}\"", crate::history::exact_time(*ms)));
                 for advised_ms in times(&sample).into_iter().flat_map(|ms| [ms - 1, ms]).filter(named) {
                     checked_past(&sample, advised_ms, true, now_ms).unwrap();
-                    assert!(advised_ms.abs_diff(at_ms) <= error_ms.unsigned_abs() + 125_000, "seed {seed}");
+                    assert!(advised_ms.abs_diff(at_ms) <= error_ms.unsigned_abs() + 245_000, "seed {seed}");
                     (fewest, most) = (fewest.min(advised_ms), most.max(advised_ms));
                 }
                 refused += 1;
@@ -138,10 +142,46 @@ fn a_time_from_before_a_small_step_back_never_has_a_later_commit() {
     let mut sample = started();
     load(&mut sample, "p1", START + 1_000);
     let before = versions(sample.table());
-    went_back(&mut sample, START + 50_000, START + 20_000, START + 20_000);
+    stepped(&mut sample, START + 50_000, START + 20_000, START + 20_000);
     load(&mut sample, "p1", START + 25_000);
     assert_eq!(past(&sample, START + 45_000, START + 90_000).unwrap(), before);
     assert!(checked_past(&sample, START + 45_000, false, START + 90_000).is_err(), "the clock showed it twice");
+}
+
+#[test]
+fn a_commit_between_a_step_back_and_its_report_puts_the_times_before_the_step_in_doubt() {
+    let mut sample = started();
+    load(&mut sample, "p1", START + 10_000);
+    stepped(&mut sample, START + 40_000, START + 10_500, START + 10_600);
+    assert!(checked_past(&sample, START + 39_000, false, START + 90_000).is_err());
+}
+
+#[test]
+fn a_time_that_the_clock_shows_again_is_refused_while_it_is_still_behind_the_log() {
+    let mut sample = started();
+    load(&mut sample, "p1", START + 50_000);
+    stepped(&mut sample, START + 50_500, START + 5_000, START + 5_000);
+    load(&mut sample, "p1", START + 6_000);
+    assert!(checked_past(&sample, START + 20_000, false, START + 30_000).is_err());
+}
+
+#[test]
+fn a_clock_that_is_behind_only_briefly_is_reported_also_a_day_after_another_step() {
+    let (mut sample, now_ms) = (started(), START + DAY - 10_000);
+    stepped(&mut sample, START + 1_000, START - 100_000, START - 100_000);
+    (0..1_440).for_each(|minute| expire(&mut sample, START + minute * 60_000));
+    stepped(&mut sample, now_ms, now_ms - 300_000, now_ms - 300_000);
+    load(&mut sample, "p1", now_ms - 270_000);
+    stepped(&mut sample, now_ms - 255_000, now_ms + 45_000, now_ms + 45_000);
+    assert!(checked_past(&sample, now_ms + 15_000, false, now_ms + 50_000).is_err());
+}
+
+#[test]
+fn a_step_is_what_the_monotonic_clock_does_not_explain() {
+    let step =
+        |elapsed_ms, after_ms| Step::between(50_000, elapsed_ms, after_ms).map(|step| (step.from_ms, step.to_ms));
+    assert_eq!([step(1_000, 51_000), step(30_000, 80_000), step(30_000, 51_000)], [None; 3]);
+    assert_eq!([step(1_000, 60_000), step(1_000, 40_000)], [Some((51_000, 60_000)), Some((50_000, 40_000))]);
 }
 
 #[test]
@@ -149,7 +189,7 @@ fn a_report_of_a_step_back_never_causes_a_jump_or_a_setback() {
     let (from_ms, small_ms, large_ms) = (START + 50_000, START + 20_000, START - HOUR);
     for (to_ms, logged_ms) in [(large_ms, large_ms), (small_ms, large_ms), (small_ms, FUTURE)] {
         let (mut reported, mut unreported) = (started(), started());
-        went_back(&mut reported, from_ms, to_ms, logged_ms);
+        stepped(&mut reported, from_ms, to_ms, logged_ms);
         expire(&mut unreported, logged_ms);
         assert_eq!(reported.state.history.clock(), unreported.state.history.clock());
     }
@@ -159,11 +199,11 @@ fn a_report_of_a_step_back_never_causes_a_jump_or_a_setback() {
 fn a_second_step_back_does_not_hide_commits_that_are_dated_too_early() {
     let mut sample = started();
     expire(&mut sample, START + 60_000);
-    went_back(&mut sample, START + 100_000, START - 200_000, START - 200_000);
+    stepped(&mut sample, START + 100_000, START - 200_000, START - 200_000);
     (-2..4).for_each(|minute| expire(&mut sample, START.saturating_add_signed(minute * 60_000)));
     load(&mut sample, "p1", START + 200_000);
     expire(&mut sample, START + 520_000);
-    went_back(&mut sample, START + 530_000, START + 400_000, START + 400_000);
+    stepped(&mut sample, START + 530_000, START + 400_000, START + 400_000);
     load(&mut sample, "p1", START + 401_000);
     let refusal = checked_past(&sample, START + 402_000, false, START + 403_000).unwrap_err();
     assert!(refusal.to_string().contains("may have been behind"), "{refusal}");
