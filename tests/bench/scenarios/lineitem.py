@@ -174,16 +174,16 @@ def run(site: Site, args: argparse.Namespace) -> None:
         sides.load(args.scale)
         link_current_files(cluster, sides.files)
         cluster.restart()
-        sides.attach()
         turns: list[tuple[str, Callable[[str], tuple[Cost, Cost, int]]]] = [("Coffer", sides.coffer), ("ClickHouse", sides.click_house)]
         turns += [(f"s5cmd with {workers} workers", functools.partial(sides.s5cmd, workers=workers)) for workers in S5CMD_WORKERS]
         results: dict[str, list[tuple[Cost, Cost, int]]] = {side: [] for side, _ in turns}
         for number in range(args.rounds):
-            if number:
-                server.vacuum()
+            sides.attach()
             # Each round has another order, so that nobody always follows the same side's writes.
             for side, turn in turns[number % len(turns) :] + turns[: number % len(turns)]:
                 results[side].append(costs := turn(f"round{number}"))
                 report.figure(f"round {number + 1}, {side}", f"backup {costs[0].seconds:.1f} s, restore {costs[1].seconds:.1f} s")
+            cluster.sql("DROP REPOSITORY safe")
+            server.renew_bucket()
     site.peaks_mib = {program: mib for program, mib in site.peaks_mib.items() if "transfers" in program}
     summarize(results)

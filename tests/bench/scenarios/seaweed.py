@@ -6,7 +6,6 @@ import secrets
 import socket
 import subprocess
 import time
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -23,12 +22,12 @@ READY_S = 120
 class Server(NamedTuple):
     buckets: Buckets
     pid: int
-    master_port: int
 
-    def vacuum(self) -> None:
-        """Frees the space of deleted objects, which the server would do only much later. It can take minutes."""
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        opener.open(f"http://{HOST}:{self.master_port}/vol/vacuum?garbageThreshold=0.01").close()
+    def renew_bucket(self) -> None:
+        """Frees the space of the bucket at once. That of single deleted objects needs a vacuum, which takes minutes."""
+        self.buckets.s5cmd("rm", f"s3://{SOURCE}/*")
+        self.buckets.s5cmd("rb", f"s3://{SOURCE}")
+        self.buckets.s5cmd("mb", f"s3://{SOURCE}")
 
 
 @contextlib.contextmanager
@@ -52,7 +51,7 @@ def start(site: Site, peers: Path) -> Iterator[Server]:
             login = {"": f"http://{HOST}:{ports['s3.port']}", "_KEY": key, "_SECRET": secret}
             buckets = Buckets({f"COFFER_TEST_S3{name}": value for name, value in login.items()}, peers / "bin", site.work)
             buckets.s5cmd("mb", f"s3://{SOURCE}")
-            yield Server(buckets, server.pid, ports["master.port"])
+            yield Server(buckets, server.pid)
         finally:
             server.kill()
 
