@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 const DAY_MS: u64 = 86_400_000;
-/// Two consecutive readings that differ by more are a [`Step`].
+/// Two consecutive readings that differ by more are a jump, a correction or a setback.
 pub const MAX_SKEW_MS: u64 = 600_000;
 /// A larger step is *long*: more likely a wrong clock than a shutdown.
 pub const LONG_STEP_MS: u64 = 14 * DAY_MS;
 /// How long a step is remembered, not counting long jumps.
 const DOUBT_MS: u64 = DAY_MS;
 
-/// Two consecutive readings that are far apart.
+/// The readings before and after a clock was set, or may have been.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Step {
