@@ -64,5 +64,3 @@ HEADLINES = {
     ),
     "migration-aged": Headline("Write pause when 100 databases with 30 days of history move to another cluster", {"write pause": "{}"}),
 }
-# This row compares the sections s3 and s3-direct.
-BROKER_CPU = "CPU time of a RESTORE from S3 through a broker, against one without"

@@ -10,13 +10,12 @@ import data
 import layout
 import memory
 import tables
-from headlines import BROKER_CPU, HEADLINES
+from headlines import HEADLINES
 from sections import Section
 
 SUMMARY, DETAILS = "benchmarks.md", "benchmark-details.md"
 # The details page names one machine in this sentence. Blocks name theirs only if it is another.
 USUAL_MACHINE = "The machine has {}, unless a block names another."
-BROKER_AND_DIRECT = ("s3", "s3-direct")
 PLACES = {"": "", "local": " on a local directory", "s3": " on S3 over HTTPS", "s3-http": " on S3 over HTTP", "hdfs": " on HDFS"}
 
 
@@ -55,27 +54,11 @@ def write_row(docs: Path, cells: list[str]) -> None:
     replace(docs / SUMMARY, rf"^\| {re.escape(cells[0])} \|.*", tables.markdown_row(cells))
 
 
-def write_broker_cpu(docs: Path, result: Result, measured: data.Data) -> None:
-    """The ratio needs both sections from the same build, machine and options."""
-    broker, direct = (
-        float(data.column(measured, name, "CPU seconds per GiB", "is").get("RESTORE, all Coffer processes", 0))
-        for name in BROKER_AND_DIRECT
-    )
-    terms = ("commit", "profile", "hardware", "options")
-    if not broker or not direct or any(measured["s3"][term] != measured["s3-direct"][term] for term in terms):
-        write_row(docs, [BROKER_CPU, "not measured", ""])
-        return
-    ratio = f"{broker / direct:.2f} x"
-    write_row(docs, [BROKER_CPU, ratio + layout.tie(ratio), build_link("s3", result)])
-
-
 def write(docs: Path, section: Section, result: Result, output: str) -> None:
     found = [] if result.error else tables.parse(output, section.only_tables)
     memory.keep_highest(found)
     measured = data.update(docs, section.name, asdict(result), found, output)
     (docs / chart.FILE).write_text(chart.draw(measured))
-    if section.name in BROKER_AND_DIRECT:
-        write_broker_cpu(docs, result, measured)
     if section.name in HEADLINES:
         write_headline(docs, section.name, result, found)
     hardware = re.sub(r"\(R\)| Processor @", "", result.hardware)

@@ -21,7 +21,7 @@ import memory
 import pages
 import readme
 import tables
-from headlines import BROKER_CPU, HEADLINES
+from headlines import HEADLINES
 from scenarios import bill, traffic
 from scenarios.s3.api import texts
 from scenarios.s3.bucket import Bucket, Object
@@ -134,13 +134,6 @@ class Pages(unittest.TestCase):
         self.assertLessEqual({"Coffer", "s5cmd", "5.5 MB/s", "BACKUP: 1.10 x the fastest other tool, a tie"}, drawn)
         self.write("s3", "", "it broke")
         self.assertNotIn("s5cmd", (self.work / chart.FILE).read_text())
-
-    def test_the_cost_of_a_broker_needs_both_sections_from_one_build(self) -> None:
-        self.write("s3", ROUNDS.format(3))
-        self.write("s3-direct", ROUNDS.format(2))
-        self.assertIn(f"{BROKER_CPU} | 1.50 x | [abc, debug]", self.summary.read_text())
-        self.write("s3", ROUNDS.format(3), commit="other")
-        self.assertIn(f"{BROKER_CPU} | not measured |", self.summary.read_text())
 
     def test_headlines_have_five_rounds(self) -> None:
         # undo-loss repeats its loss 20 times instead, and the others take too long.
