@@ -9,6 +9,7 @@ use crate::leftovers::Leftovers;
 use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::repository::index::Indexes;
+use crate::repository::lags::LagMarkers;
 use crate::restore::kind::Restoring;
 use crate::schedule::destination::Role;
 use crate::schedule::runner::Schedules;
@@ -70,9 +71,10 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(Counted(Activity::Health, TabletScans(context.clone(), monitor.clone())))
         .with(Counted(Activity::Audit, audit::AfterEvents(context.clone())))
         .with(Counted(Activity::Audit, audit::Bases { context: context.clone(), checked: Default::default() }))
+        .with(Counted(Activity::Audit, LagMarkers(context.clone())))
         .with(Counted(Activity::Index, Indexes(context.clone())))
         .with(attachment::Detachments(context.clone()))
-        .with(history::Journal(context.clone()))
+        .with(history::Journal::new(context.clone()))
         .with(notification::delivery::Deliveries(context.clone()))
         .with(Counted(Activity::Health, Transitions { context: context.clone(), monitor: monitor.clone(), checked: 0 }))
 }

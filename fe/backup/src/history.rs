@@ -16,7 +16,9 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -26,7 +28,32 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(crate) struct Journal(pub(crate) Context);
+pub(crate) struct Journal {
+    context: Context,
+    /// A step whose proposal has failed. Logging it twice only widens its lag.
+    unlogged: Arc<Mutex<Option<Step>>>,
+}
+
+impl Journal {
+    pub(crate) fn new(context: Context) -> Journal {
+        Journal { context, unlogged: Arc::default() }
+    }
+
+    async fn propose(&self, change: UndoChange) -> Result<()> {
+        self.context.meta.propose(Command::Undo(change)).await.map(drop)
+    }
+
+    async fn log_next_step(&self) -> Result<()> {
+        let mut unlogged = self.unlogged.lock().await;
+        let step = match *unlogged {
+            Some(step) => step,
+            None => *unlogged.insert(next_step().await),
+        };
+        self.propose(UndoChange::ClockStepped(step)).await?;
+        *unlogged = None;
+        Ok(())
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Chore {
@@ -52,11 +79,10 @@ impl Duty for Journal {
     }
 
     async fn run(self, chore: Chore, _: u64) -> Result<()> {
-        let change = match chore {
-            Chore::LogTime | Chore::Expire => UndoChange::Expire,
-            Chore::WatchClock => UndoChange::ClockStepped(next_step().await),
-        };
-        self.0.meta.propose(Command::Undo(change)).await.map(drop)
+        match chore {
+            Chore::LogTime | Chore::Expire => self.propose(UndoChange::Expire).await,
+            Chore::WatchClock => self.log_next_step().await,
+        }
     }
 }
 

@@ -102,11 +102,6 @@ impl State {
         )))
     }
 
-    /// Whether no record of the archive has the latest lag, and none is due. Only a snapshot makes an idle database write one.
-    pub fn archive_lacks_lag(&self, db: DbId, archive: &Archive) -> bool {
-        self.history.journal(db).is_some_and(|journal| archive.lag_position == Some(journal.next))
-    }
-
     /// Whether SHOW HISTORY prints `at_ms` as the time of one of the database's changes, or as the moment before it. Such
     /// a time means a place in the log, whatever the clock showed.
     pub fn names_change(&self, db: DbId, at_ms: u64) -> bool {

@@ -108,6 +108,8 @@ side_objects! {
         0, None, None, NotRead, "written anew", "a prune with the segment";
     ["archive/misdated/segments/<prefix>/<side>.<ms>", "archive/misdated/snapshots/<label>/<side>.<ms>.<timestamp>"]
         0, None, None, NotRead, "yes", "a prune once its subject is gone";
+    ["archive/misdated/lags/<cluster id>/<start ms>.<end ms>.<late ms>.<early ms>"]
+        0, None, None, NotRead, "yes", "a prune once another one covers it";
     ["archive/cuts/<prefix>"]
         0, None, None, NotRead, "yes", "a copy that brings the end; a prune with the segment, or after 7 days without one";
     SEGMENT_MARKER = ["archive/cuts/<prefix>_<number>", "__coffer_repository_.promised/<prefix>"]

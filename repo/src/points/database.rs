@@ -31,7 +31,7 @@ pub struct DatabasePoints {
     pub(super) segments: Arc<Vec<Surveyed>>,
     /// The repository's segments without a readable record. Any of them may be this database's.
     pub(super) nameless: Arc<BTreeSet<PackPrefix>>,
-    /// The lags that any surveyed archive of its cluster knows. An idle database has no record of the latest ones.
+    /// The lags of its cluster that have markers. An idle or dropped database has no record of the latest ones.
     cluster_lags: Arc<BTreeSet<Lag>>,
     /// Corrupt or missing records that the repository may not list as damage yet.
     pub(super) discovered: Vec<(PackPrefix, Damage)>,
@@ -59,21 +59,25 @@ impl RecoveryPoints {
             Arc::make_mut(&mut databases.entry((point.cluster_id.clone(), point.database_id)).or_default().points)
                 .push(point);
         }
-        let mut lags = BTreeMap::<String, Arc<BTreeSet<Lag>>>::new();
-        for one in segments.iter().flatten().filter(|one| !one.lags.is_empty()) {
-            Arc::make_mut(lags.entry(one.segment.head.cluster_id.clone()).or_default()).extend(&one.lags);
-        }
         for own in segments {
             let Some(head) = own.first().map(|one| Arc::clone(&one.segment.head)) else { continue };
             databases.entry((head.cluster_id.clone(), head.database_id)).or_default().segments = Arc::new(own);
         }
-        for ((cluster_id, _), database) in &mut databases {
-            database.cluster_lags = lags.get(cluster_id).cloned().unwrap_or_default();
+        for database in databases.values_mut() {
             database.nameless = Arc::clone(&nameless);
             database.compute();
         }
         let dismissed = marks.iter().filter_map(|(one, mark)| Some((one.clone(), mark.dismissed?))).collect();
         RecoveryPoints { databases, new_markers: Markers::default(), dismissed }
+    }
+
+    /// Adds the lags that have markers, by cluster id.
+    pub(super) fn with_lags(mut self, all: BTreeMap<String, BTreeSet<Lag>>) -> RecoveryPoints {
+        let all = BTreeMap::from_iter(all.into_iter().map(|(cluster_id, lags)| (cluster_id, Arc::new(lags))));
+        for ((cluster_id, _), database) in &mut self.databases {
+            database.cluster_lags = all.get(cluster_id).cloned().unwrap_or_default();
+        }
+        self
     }
 
     /// The markers that these points take into account, but that the repository does not have yet.
@@ -123,7 +127,7 @@ impl DatabasePoints {
         self.segments.iter().filter(move |one| one.unreadable.is_some() && (!one.is_open || is_superseded(one)))
     }
 
-    /// The periods in which the source cluster's clock may have been wrong, as far as the archive has recorded them.
+    /// The periods in which the source cluster's clock may have been wrong, as far as the repository has recorded them.
     pub fn lags(&self) -> impl Iterator<Item = &Lag> {
         self.segments.iter().flat_map(|one| &one.lags).chain(&*self.cluster_lags)
     }

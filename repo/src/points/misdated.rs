@@ -1,8 +1,8 @@
 //! Markers for what a cluster wrote under a wrong clock. They outlive the snapshots and segments whose order shows that.
 
-use super::bases;
 use super::database::{DatabasePoints, RecoveryPoints};
 use super::model::{Mark, Markers, Marks, Stored};
+use super::{bases, lags};
 use crate::format::layout::SnapshotId;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
@@ -70,11 +70,11 @@ impl Repository {
 
     /// Cancels all markers, or those of the snapshots with `label` and of their segments. Returns how many.
     pub async fn dismiss_markers(&self, label: Option<&str>) -> Result<u64> {
-        let (folder, segments) = (self.layout.misdated(), self.segments().await?.readable);
+        let segments = self.segments().await?.readable;
         let own = segments.iter().filter(|one| Some(one.head.snapshot.label()) == label);
         let own = BTreeSet::from_iter(own.map(|one| one.head.id));
-        let (stored, mut by_correction) = (self.list_small(&folder).await?, BTreeMap::<u64, Markers>::new());
-        let all = BTreeSet::from_iter(stored.iter().filter_map(|marker| parse(marker.path.strip_prefix(&folder)?)));
+        let (stored, mut by_correction) = (self.marker_names().await?, BTreeMap::<u64, Markers>::new());
+        let all = BTreeSet::from_iter(stored.iter().filter_map(|name| parse(name)));
         for (one, _, ms) in &all {
             let is_named = label.is_none_or(|label| match one {
                 Stored::Snapshot(id) => id.label() == label,
@@ -94,25 +94,27 @@ impl Repository {
         Ok(by_correction.values().map(|markers| markers.0.len() as u64).sum())
     }
 
-    pub(super) async fn marks(&self) -> Result<Marks> {
-        let (folder, mut marks) = (self.layout.misdated(), Marks::new());
+    /// The paths of all markers, below their common folder.
+    pub(super) async fn marker_names(&self) -> Result<Vec<String>> {
+        let folder = self.layout.misdated();
         let markers = self.list_small(&folder).await?;
-        let all = BTreeSet::from_iter(markers.iter().filter_map(|marker| parse(marker.path.strip_prefix(&folder)?)));
-        for (one, side, ms) in all.iter().cloned() {
-            match side {
-                DISMISSED => marks.entry(one).or_default().dismissed = Some(ms),
-                _ if all.contains(&(one.clone(), DISMISSED, ms)) => {}
-                AHEAD => marks.entry(one).or_default().ahead = Some(ms),
-                BEHIND => marks.entry(one).or_default().behind = Some(ms),
-                _ => {}
-            }
-        }
-        Ok(marks)
+        Ok(markers.iter().filter_map(|marker| Some(marker.path.strip_prefix(&folder)?.to_owned())).collect())
     }
 
-    /// Deletes the markers of snapshots and segments that are gone.
+    pub(super) async fn marks(&self) -> Result<Marks> {
+        Ok(marks_in(&self.marker_names().await?))
+    }
+
+    /// Whether any snapshot or segment has a marker.
+    pub(crate) async fn has_marks(&self) -> Result<bool> {
+        Ok(!self.marks().await?.is_empty())
+    }
+
+    /// Deletes the markers of snapshots and segments that are gone, and those of lags that others cover.
     pub(crate) async fn prune_marks(&self) -> Result<()> {
-        for one in self.marks().await?.into_keys() {
+        let names = self.marker_names().await?;
+        self.prune_lags(&lags::parse(&names)).await?;
+        for one in marks_in(&names).into_keys() {
             let folder = match &one {
                 Stored::Snapshot(id) => self.layout.snapshot_folder(id.label()),
                 Stored::Segment(id) => self.layout.segment(*id),
@@ -130,6 +132,20 @@ impl Repository {
             Stored::Segment(id) => format!("{}/segments/{id}", self.layout.misdated()),
         }
     }
+}
+
+pub(super) fn marks_in(names: &[String]) -> Marks {
+    let (all, mut marks) = (BTreeSet::from_iter(names.iter().filter_map(|name| parse(name))), Marks::new());
+    for (one, side, ms) in all.iter().cloned() {
+        match side {
+            DISMISSED => marks.entry(one).or_default().dismissed = Some(ms),
+            _ if all.contains(&(one.clone(), DISMISSED, ms)) => {}
+            AHEAD => marks.entry(one).or_default().ahead = Some(ms),
+            BEHIND => marks.entry(one).or_default().behind = Some(ms),
+            _ => {}
+        }
+    }
+    marks
 }
 
 fn parse(path: &str) -> Option<(Stored, &str, u64)> {

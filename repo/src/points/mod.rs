@@ -1,7 +1,7 @@
 //! Recovery points: what a repository can restore. `docs/design/recovery-points.md` gives the rules.
 //!
-//! Modules, bottom to top: `bases` | `model` | `clock` | `compute`, `expiry`, `route` | `database` | `misdated`, `segment` |
-//! `survey`, `state` | `archives`, `compat`. Only the last six do I/O.
+//! Modules, bottom to top: `bases` | `model` | `clock` | `compute`, `expiry`, `route` | `database` | `lags` | `misdated`,
+//! `segment` | `survey`, `state` | `archives`, `compat`. Only the last seven do I/O.
 
 mod archives;
 mod bases;
@@ -10,6 +10,7 @@ mod compat;
 mod compute;
 mod database;
 mod expiry;
+mod lags;
 mod misdated;
 mod model;
 mod route;

@@ -2,10 +2,10 @@
 
 use super::bases::{self, Base};
 use super::database::RecoveryPoints;
-use super::misdated::Correction;
+use super::misdated::{Correction, marks_in};
 use super::model::{Markers, Marks, Read, RecoveryPoint, Stored, Surveyed};
 use super::segment::renames_in;
-use super::{compute, route};
+use super::{compute, lags, route};
 use crate::archive::segment::{Segment, Segments, unless_outage};
 use crate::format::head::CompactHead;
 use crate::format::layout::{PackPrefix, SnapshotId};
@@ -64,8 +64,8 @@ impl Repository {
     ) -> BoxFuture<'a, Result<RecoveryPoints>> {
         Box::pin(async move {
             let all = self.cached_segments().await?;
-            let (mut marks, unreadable) =
-                (if all.has_misdated { self.marks().await? } else { Marks::new() }, all.unreadable.clone());
+            let names = if all.has_misdated { self.marker_names().await? } else { Vec::new() };
+            let (mut marks, unreadable) = (marks_in(&names), all.unreadable.clone());
             let best_at_ms = if let Scope::Of(scope) = scope { scope.best_at_ms } else { None };
             let mut surveyed =
                 self.survey_databases(self.databases_in(all, listed, scope).await?, &marks, best_at_ms).await?;
@@ -79,7 +79,7 @@ impl Repository {
             }
             // An unmounted file system would look like the end of the archive.
             self.check_there().await?;
-            Ok(RecoveryPoints { new_markers: new, ..points(surveyed, &marks) })
+            Ok(RecoveryPoints { new_markers: new, ..points(surveyed, &marks) }.with_lags(lags::parse(&names)))
         })
     }
 

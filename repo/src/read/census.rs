@@ -27,7 +27,7 @@ pub(crate) struct TopLevel {
     pub(crate) has_index: bool,
     /// Whether the archive records a database's rename.
     pub(crate) has_renames: bool,
-    /// Whether a wrong clock is known to have dated something.
+    /// Whether a wrong clock is known to have dated something, or may have.
     pub(crate) has_misdated: bool,
 }
 

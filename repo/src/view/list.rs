@@ -217,7 +217,7 @@ impl Repository {
     ) -> Result<(Option<BTreeSet<SnapshotId>>, Vec<Arc<Described>>)> {
         let (top, scope) = match &query.folders {
             Folders::All(top) if query.scope != Scope::ALL => {
-                (top, if top.has_misdated { &query.scope.widened() } else { &query.scope })
+                (top, if top.has_misdated && self.has_marks().await? { &query.scope.widened() } else { &query.scope })
             }
             _ => return Ok((None, Vec::new())),
         };

@@ -88,7 +88,7 @@ async fn any_cluster_names_the_commits_that_a_clock_dated_later_also_after_it_ha
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_learns_of_a_small_step_back_after_the_last_commit() -> Outcome {
+async fn another_cluster_learns_of_a_small_step_back_after_the_only_database_was_dropped() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
     let mut db = site.database("d").await?;
     db.load("t", 1).await?;
@@ -98,11 +98,12 @@ async fn another_cluster_learns_of_a_small_step_back_after_the_last_commit() -> 
     db.load("t", 1).await?;
     let moment = Moment { time, rows: db.moment().await?.rows };
     db.wait_for_archive().await?;
+    db.run("DROP DATABASE d").await?;
     clock.lead_by(&site, 0).await?;
 
     let other = site.peer().await?;
     other.cluster.sql().run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
-    eventually("the archive has the lag", TIMEOUT, || async {
+    eventually("the repository has the lag", TIMEOUT, || async {
         let mut sql = other.cluster.sql();
         sql.run("DROP DATABASE IF EXISTS past FORCE").await?;
         let exact = db.restore_to(&moment.time).replace("PROPERTIES (", "PROPERTIES ('exact' = 'true', ");

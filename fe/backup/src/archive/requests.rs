@@ -66,8 +66,7 @@ fn needs(state: &State) -> Vec<(Key, Reason)> {
             let archive = state.history.archive(db.id, &schedule.id);
             // A snapshot that lacks tablets starts no archive, so one is enough.
             let has_snapshot = schedule.targets.get(&db.name).is_some_and(|target| target.success.is_some());
-            if archive
-                .is_none_or(|archive| needs_snapshot(archive, &db.name) || state.archive_lacks_lag(db.id, archive))
+            if archive.is_none_or(|archive| needs_snapshot(archive, &db.name))
                 && state.has_own_objects(db)
                 && !(has_snapshot && state.extensions().lost.tablets.contains_key(&db.id))
             {

@@ -44,7 +44,6 @@ pub(super) fn anchor(state: &mut State, id: JobId, at_ms: u64) {
     let archive = journal.archives.entry(schedule.id.clone()).or_default();
     if archive.anchors.len() < MAX_PENDING_SEGMENTS {
         archive.first_job.get_or_insert(id);
-        archive.lag_position = None;
         archive.anchors.push_back(Anchor {
             position: journal.next,
             at_ms,
@@ -82,22 +81,19 @@ pub(super) fn forget_ended(state: &mut State, db: DbId) {
 }
 
 pub(super) fn step(state: &mut State, db: DbId, schedule: &String, step: &ArchiveStep, now_ms: u64) -> Result<Outcome> {
-    let lacks_lag = state.history.archive(db, schedule).is_some_and(|archive| state.archive_lacks_lag(db, archive));
     let journal = state.history.journals.get_mut(&db);
     let found = journal.and_then(|journal| Some((journal.archives.get_mut(schedule)?, &journal.entries)));
     match (step, found) {
         (ArchiveStep::RequestSnapshot, found) => {
             let is_extra = state.rules >= feature_version::LONG_JOBS
-                && found
-                    .as_ref()
-                    .is_some_and(|(archive, _)| archive.has_base && (archive.has_long_segment() || lacks_lag));
+                && found.as_ref().is_some_and(|(archive, _)| archive.has_base && archive.has_long_segment());
             let first_job = found.and_then(|(archive, _)| archive.first_job);
             let ledger = state.ledgers.get_mut(schedule).filter(|_| is_extra);
             let name = state.databases.get(&db).ok_or_else(stale)?.name.clone();
             let schedule = state.schedules.get_mut(schedule).filter(|schedule| !schedule.paused).ok_or_else(stale)?;
             let target = schedule.targets.entry(name.clone()).or_default();
             let is_running = target.job.and_then(|job| state.backups.get(&job)).is_some_and(|job| !job.state.is_over());
-            if !is_running || first_job.is_none() || lacks_lag {
+            if !is_running || first_job.is_none() {
                 schedule.revision += 1;
                 if let Some(ledger) = ledger.filter(|_| target.ticket.is_none()) {
                     ledger.extra_tickets.insert(name, schedule.revision);

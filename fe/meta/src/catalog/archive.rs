@@ -24,9 +24,6 @@ pub struct Archive {
     pub error: Option<Failure>,
     /// Why the previous timeline ended, or this one lost its base. Cleared once it has a base.
     pub gap: Option<Failure>,
-    /// The end of the journal when a lag of the clock put archived times in doubt. The next anchor clears it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lag_position: Option<u64>,
 }
 
 impl Archive {

@@ -155,22 +155,27 @@ impl Clock {
         self.lags.lacks(self.read_ms, now_ms)
     }
 
-    /// Notes what the leader has seen of a step, beyond the readings. Returns the earliest time that is newly in doubt.
-    pub(crate) fn note_step(&mut self, Step { from_ms, to_ms }: Step) -> Option<u64> {
+    /// Notes what the leader has seen of a step, beyond the readings.
+    pub(crate) fn note_step(&mut self, Step { from_ms, to_ms }: Step) {
         if from_ms < to_ms {
-            self.lags.note_gap(from_ms, to_ms)
+            self.lags.note_gap(from_ms, to_ms);
         } else {
-            self.lags.note_unlogged(self.read_ms, from_ms)
+            self.lags.note_unlogged(self.read_ms, from_ms);
         }
     }
 
-    /// Call it before [`Clock::read`]. Returns the earliest time that the reading newly puts in doubt.
-    pub(crate) fn note_lag(&mut self, now_ms: u64) -> Option<u64> {
+    /// Call it after both readings of a step back that the leader has seen.
+    pub(crate) fn count_step_back(&mut self, step: Step) {
+        self.lags.count_step_back(step.to_ms, step.size_ms(), self.read_ms.max(self.issued_ms));
+    }
+
+    /// Call it before [`Clock::read`].
+    pub(crate) fn note_lag(&mut self, now_ms: u64) {
         if self.is_step_back(now_ms) {
             self.lags.forget_after(now_ms);
-            return None;
+        } else if !self.is_unused() {
+            self.lags.note(self.read_ms, self.issued_ms, now_ms);
         }
-        if self.is_unused() { None } else { self.lags.note(self.read_ms, self.issued_ms, now_ms) }
     }
 
     fn is_step_back(&self, now_ms: u64) -> bool {

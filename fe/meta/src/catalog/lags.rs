@@ -3,6 +3,7 @@
 //! The log sees only readings. A step back is certain, but does not tell whether the clock was wrong before or after it.
 //! A step forward looks like an outage. So the times between a step back and a *gap*, in either order, are in doubt.
 
+use super::history::is_zero;
 use coffer_stdx::time::Lag;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -41,6 +42,9 @@ struct StepBack {
     size_ms: u64,
     /// The sum of the gaps since.
     gaps_ms: u64,
+    /// The sum of the steps that the leader has seen. A clock that is set back to one time again and again shows only one in its readings.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    seen_ms: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,38 +72,46 @@ impl Lags {
     }
 
     /// Notes a reading that is not a step back of over ten minutes. No change is dated later than `issued_ms`.
-    /// Like the next two functions, it returns the earliest time that is newly in doubt.
-    pub(super) fn note(&mut self, highest_ms: u64, issued_ms: u64, now_ms: u64) -> Option<u64> {
+    pub(super) fn note(&mut self, highest_ms: u64, issued_ms: u64, now_ms: u64) {
         self.gaps.retain(|gap| now_ms < gap.at_ms + PAIRING_MS);
         self.steps_back.retain(|step| now_ms < step.from_ms + PAIRING_MS);
         if now_ms >= highest_ms + TICK_MS + MIN_LAG_MS {
-            self.note_gap(highest_ms, now_ms)
+            self.note_gap(highest_ms, now_ms);
         } else if now_ms + MIN_LAG_MS < highest_ms {
-            self.note_step_back(highest_ms, highest_ms.max(issued_ms), now_ms)
-        } else {
-            None
+            self.note_step_back(highest_ms, highest_ms.max(issued_ms), now_ms);
         }
     }
 
     /// If the gap has corrected a clock that was behind, the commits since its step back are dated too early.
-    pub(super) fn note_gap(&mut self, from_ms: u64, to_ms: u64) -> Option<u64> {
-        let same = self.gaps.extract_if(.., |gap| gap.at_ms.abs_diff(to_ms) <= SAME_STEP_MS);
+    pub(super) fn note_gap(&mut self, from_ms: u64, to_ms: u64) {
+        let same = self.gaps.extract_if(.., |gap| from_ms < gap.at_ms && gap.at_ms.abs_diff(to_ms) <= SAME_STEP_MS);
         let known_ms = same.map(|gap| gap.size_ms).max().unwrap_or(0);
         let size_ms = known_ms.max(to_ms - from_ms);
         self.gaps.push(Gap { at_ms: to_ms, size_ms });
         self.gaps.sort_by_key(|gap| Reverse(gap.size_ms));
         self.gaps.truncate(MAX_GAPS);
         self.steps_back.iter_mut().for_each(|step| step.gaps_ms += size_ms - known_ms);
-        let early_ms = self.steps_back.first()?.gaps_ms.min(self.steps_back_ms());
-        let start_ms = self.steps_back.iter().map(|step| step.to_ms).min()?;
-        self.add_all([Lag::early(start_ms, to_ms.max(start_ms), early_ms)])
+        if let Some(start_ms) = self.steps_back.iter().map(|step| step.to_ms).min() {
+            let early_ms = self.steps_back[0].gaps_ms.min(self.steps_back_ms());
+            self.add(Lag::early(start_ms, to_ms.max(start_ms), early_ms));
+        }
     }
 
     /// The clock had reached `from_ms` when it went back, but the log has only `highest_ms`. A commit that came between the
     /// step and its report is dated before the times in between, although it was made after them.
-    pub(super) fn note_unlogged(&mut self, highest_ms: u64, from_ms: u64) -> Option<u64> {
-        let start_ms = highest_ms.saturating_sub(MIN_LAG_MS);
-        self.add_all((from_ms > highest_ms + MIN_LAG_MS).then(|| Lag::early(start_ms, from_ms, from_ms - start_ms)))
+    pub(super) fn note_unlogged(&mut self, highest_ms: u64, from_ms: u64) {
+        if from_ms > highest_ms + MIN_LAG_MS {
+            let start_ms = highest_ms.saturating_sub(MIN_LAG_MS);
+            self.add(Lag::early(start_ms, from_ms, from_ms - start_ms));
+        }
+    }
+
+    /// Adds a step that the leader has seen to the others that came before the clock had caught up.
+    pub(super) fn count_step_back(&mut self, to_ms: u64, size_ms: u64, end_ms: u64) {
+        let Some(last) = self.steps_back.last_mut().filter(|last| to_ms < last.from_ms) else { return };
+        last.seen_ms += size_ms;
+        last.size_ms = last.size_ms.max(last.seen_ms + 2 * TICK_MS);
+        self.pair_with_gaps(end_ms);
     }
 
     /// Forgets the times that a step back of over ten minutes to `now_ms` has undone.
@@ -108,20 +120,24 @@ impl Lags {
         (self.gaps, self.steps_back) = (Vec::new(), Vec::new());
     }
 
-    fn note_step_back(&mut self, from_ms: u64, end_ms: u64, to_ms: u64) -> Option<u64> {
+    fn note_step_back(&mut self, from_ms: u64, end_ms: u64, to_ms: u64) {
         // The first reading may come well after the step, for example from a new leader.
         let start_ms = to_ms.saturating_sub(TICK_MS);
-        let mut found = vec![Lag::late(start_ms, end_ms, end_ms - start_ms)];
+        self.add(Lag::late(start_ms, end_ms, end_ms - start_ms));
         // Frontends whose clocks differ by seconds would otherwise put a day in doubt after each restart.
         if from_ms - to_ms > TICK_MS {
             // The time since the reading before, which may include a fail-over, hides part of the step.
-            self.remember(StepBack { from_ms, to_ms, size_ms: from_ms - to_ms + 2 * TICK_MS, gaps_ms: 0 });
-            // If the step has corrected a clock that was ahead, the commits since its gap are dated too late.
-            let late_ms = self.steps_back_ms().min(self.gaps.iter().map(|gap| gap.size_ms).sum());
-            let since = |gap: &Gap| Lag::late(gap.at_ms - late_ms.min(gap.size_ms), end_ms, late_ms);
-            found.extend(self.gaps.iter().map(since));
+            self.remember(StepBack { from_ms, to_ms, size_ms: from_ms - to_ms + 2 * TICK_MS, gaps_ms: 0, seen_ms: 0 });
+            self.pair_with_gaps(end_ms);
         }
-        self.add_all(found)
+    }
+
+    /// If the steps back have corrected a clock that was ahead, the commits since its gap are dated too late.
+    fn pair_with_gaps(&mut self, end_ms: u64) {
+        let late_ms = self.steps_back_ms().min(self.gaps.iter().map(|gap| gap.size_ms).sum());
+        for gap in self.gaps.clone() {
+            self.add(Lag::late(gap.at_ms - late_ms.min(gap.size_ms), end_ms, late_ms));
+        }
     }
 
     fn remember(&mut self, step: StepBack) {
@@ -142,27 +158,6 @@ impl Lags {
     /// A clock may be set, or corrected, in several steps.
     fn steps_back_ms(&self) -> u64 {
         self.steps_back.iter().map(|step| step.size_ms).sum()
-    }
-
-    fn add_all(&mut self, lags: impl IntoIterator<Item = Lag>) -> Option<u64> {
-        let mut start_ms = None;
-        for lag in lags {
-            if !self.knows(&lag) {
-                start_ms = Some(lag.start_ms.min(start_ms.unwrap_or(u64::MAX)));
-            }
-            self.add(lag);
-        }
-        start_ms
-    }
-
-    /// Each commit during a lag moves its end by a millisecond, which does not make it a new one.
-    fn knows(&self, lag: &Lag) -> bool {
-        self.periods.iter().any(|known| {
-            known.start_ms <= lag.start_ms
-                && lag.end_ms <= known.end_ms + MIN_LAG_MS
-                && known.overlaps(lag)
-                && lag.late_ms.max(lag.early_ms) <= known.late_ms.max(known.early_ms) + MIN_LAG_MS
-        })
     }
 
     fn add(&mut self, lag: Lag) {

@@ -3,6 +3,7 @@
 use super::world::{Database, HOUR, Moment, RETENTION, World};
 use crate::points::{DatabasePoints, RecoveryPoint, RecoveryPoints, Scope, WrongClock};
 use crate::{Origin, Remover, Repository, ViewMeta};
+use coffer_stdx::time::Lag;
 use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
 use rand::rngs::SmallRng;
@@ -293,4 +294,28 @@ async fn dismissed_markers_stay_dismissed_until_another_correction() {
     world.true_ms += HOUR;
     mark_misdated(&world, WrongClock::Ahead(0)).await;
     assert!(misdated(&world).await > 0);
+}
+
+#[tokio::test]
+async fn a_lag_applies_to_its_clusters_databases_and_prune_keeps_only_its_widest_marker() {
+    let mut world = World::new(Arc::new(MemoryStore::new())).await;
+    world.run(0, 0).await;
+    world.change(0, None).await;
+    let (cluster, folder) = (world.databases[0].cluster.clone(), world.repository.layout.misdated());
+    let (first, grown, early) = (Lag::late(10, 20, 5), Lag::late(10, 30, 5), Lag::early(12, 18, 4));
+    for lags in [&[first][..], &[grown, early], &[Lag::late(11, 29, 5)]] {
+        world.repository.store_lags(&cluster, lags).await.unwrap();
+    }
+    world.repository.store_lags("other", &[Lag::late(0, 99, 99)]).await.unwrap();
+    let known = async |world: &World| {
+        Vec::from_iter(list(&world.repository, Scope::All).await.databases().flat_map(DatabasePoints::lags).copied())
+    };
+    assert_eq!(known(&world).await, [first, grown, early]);
+    prune(&world).await;
+    assert_eq!(known(&world).await, [grown, early]);
+    let stored = world.repository.list_small(&folder).await.unwrap().into_iter().map(|marker| marker.path);
+    let expected = [format!("{cluster}/10.30.5.0"), format!("{cluster}/12.18.0.4"), "other/0.99.99.0".to_owned()];
+    assert_eq!(BTreeSet::from_iter(stored), expected.map(|name| format!("{folder}/lags/{name}")).into());
+    assert!(!world.repository.has_marks().await.unwrap(), "listings stay narrow");
+    check(&world).await;
 }

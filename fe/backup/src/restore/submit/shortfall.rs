@@ -347,7 +347,7 @@ impl Shortfall<'_> {
     }
 
     /// The warning for a time that lies in a lag of the clock, whose commits cannot be told apart by when they were made.
-    /// The archive tells other clusters of the lags. The source also knows those since its last record.
+    /// The repository tells other clusters of the lags. The source also knows those that it has not stored yet.
     fn judge_lags(&self) -> Option<String> {
         let names_change = |ms: u64| ms == self.at_ms() || self.own().is_some_and(|db| self.asked.names_change(db, ms));
         let until_ms = self.until_ms.filter(|ms| !(self.has_fraction && names_change(*ms)))?;

@@ -12,8 +12,7 @@ const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 /// Records a reading of the leader's clock.
 pub(super) fn advance(state: &mut State, now_ms: u64) {
     if state.rules >= COMPARISONS {
-        let start_ms = state.history.clock.note_lag(now_ms);
-        mark_archives(state, start_ms);
+        state.history.clock.note_lag(now_ms);
     }
     if state.rules >= RECOVERY_POINTS {
         match state.history.clock.read(now_ms) {
@@ -49,19 +48,11 @@ pub(in crate::apply) fn clock_stepped(state: &mut State, step: Step) {
     if step.from_ms.max(step.to_ms).max(read_ms) - step.from_ms.min(step.to_ms).min(read_ms) > MAX_SKEW_MS {
         return;
     }
-    let start_ms = state.history.clock.note_step(step);
-    mark_archives(state, start_ms);
+    state.history.clock.note_step(step);
     if step.to_ms < step.from_ms {
         advance(state, step.from_ms);
         advance(state, step.to_ms);
-    }
-}
-
-/// The archives that have times from `start_ms` on need a record with the lag that begins there.
-fn mark_archives(state: &mut State, start_ms: Option<u64>) {
-    let Some(start_ms) = start_ms else { return };
-    for journal in state.history.journals.values_mut().filter(|journal| journal.issued_ms >= start_ms) {
-        journal.archives.values_mut().for_each(|archive| archive.lag_position = Some(journal.next));
+        state.history.clock.count_step_back(step);
     }
 }
 

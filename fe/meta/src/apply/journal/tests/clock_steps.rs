@@ -210,30 +210,25 @@ fn a_second_step_back_does_not_hide_commits_that_are_dated_too_early() {
 }
 
 #[test]
-fn an_archive_lacks_a_lag_of_its_commits_until_a_later_change_or_snapshot() {
-    let lacks = |sample: &Sample| sample.state.archive_lacks_lag(sample.db, archive(sample).unwrap());
-    let mut sample = archiving();
-    (1..=10).for_each(|minute| expire(&mut sample, START + minute * 60_000));
-    expire(&mut sample, START + 590_000);
-    assert!(!lacks(&sample), "none of its times is in doubt");
+fn steps_back_to_one_time_add_up() {
+    let mut sample = started();
+    stepped(&mut sample, START + 1_000, START + 501_000, START + 501_000);
+    let wrong_ms = START + 510_000;
+    load(&mut sample, "p1", wrong_ms);
+    (9..=20).for_each(|minute| expire(&mut sample, START + minute * 60_000));
+    (0..5).for_each(|_| stepped(&mut sample, START + 1_230_000, START + 1_130_000, START + 1_130_000));
+    assert!(after_lag(&sample, wrong_ms - 500_000).is_some_and(|later_ms| later_ms >= wrong_ms));
+}
 
-    load(&mut sample, "p1", START + 640_000);
-    expire(&mut sample, START + 620_000);
-    assert!(lacks(&sample));
-    load(&mut sample, "p1", START + 621_000);
-    expire(&mut sample, START + 622_000);
-    assert!(!lacks(&sample), "the load's record will have the lag");
-
-    expire(&mut sample, START + 600_000);
-    assert!(lacks(&sample));
-    let (db, schedule, now_ms) = (sample.db, "s".to_owned(), START + 601_000);
-    sample.ok(&Command::Undo(UndoChange::Archive { db, schedule, step: ArchiveStep::RequestSnapshot, now_ms }));
-    let ticket = sample.state.find_schedule("s").unwrap().targets[&"db".to_owned()].ticket.unwrap();
-    sample.state.backups.clear();
-    let backup = Box::new(crate::command::NewBackup { label: "next".to_owned(), ..sample.new_backup() });
-    let change = ScheduleChange::Start { ticket, backup };
-    sample.ok(&stamped(now_ms, Command::Schedule { id: "s".to_owned(), change, now_ms }));
-    assert!(!lacks(&sample));
+#[test]
+fn steps_forward_in_quick_succession_add_up() {
+    let mut sample = started();
+    stepped(&mut sample, START + 1_000, START - 303_000, START - 303_000);
+    (-4..10).for_each(|minute| expire(&mut sample, START.saturating_add_signed(minute * 60_000)));
+    stepped(&mut sample, START + 541_000, START + 841_000, START + 841_000);
+    stepped(&mut sample, START + 842_000, START + 846_000, START + 846_000);
+    let earlier_ms = Lag::excluding_time(sample.state.history.clock().lags(), START + 400_000);
+    assert!(earlier_ms.is_some_and(|ms| ms < START + 400_000 - 304_000), "{earlier_ms:?}");
 }
 
 #[test]
