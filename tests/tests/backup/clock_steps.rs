@@ -110,5 +110,9 @@ async fn another_cluster_learns_of_a_small_step_back_after_the_only_database_was
         advised(&sql.error(&exact).await?.message)
     })
     .await?;
+    let plan =
+        other.cluster.sql().table(&format!("EXPLAIN RESTORE ALL DATABASES FROM d AS OF '{}'", moment.time)).await?;
+    let is_doubt = |row: &Vec<String>| row.contains(&"CLUSTER".to_owned()) && row.concat().contains(WENT_BACK);
+    assert!(plan.iter().any(is_doubt), "{plan:?}");
     check_restore_warns(&db, &other, &moment).await
 }

@@ -18,7 +18,7 @@ use crate::repository::points::{self, Listing};
 use crate::repository::weakening;
 use crate::restore::submit::point::Search;
 use crate::restore::submit::properties::{self, parse_bool};
-use crate::restore::submit::until;
+use crate::restore::submit::{shortfall, until};
 use crate::submit::simulate;
 use choose::Cluster;
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -156,6 +156,7 @@ async fn plan<'a>(source: &Source<'a>, who: &Who, options: &Options, findings: &
     changes.extend(doubts(&cluster, &unreadable, &listing.strays));
     changes.extend(unread::warnings(&cluster, listing, oldest_ms, options.until_ms).boxed().await?);
     changes.extend(wrong_dates(&cluster, &listing.points, options.until_ms, Dating::at(&listing.state, now_ms())));
+    changes.extend(doubt_about_lags(&cluster, listing, options));
     changes.extend(options.in_future.iter().map(|detail| change("WARNING", "CLUSTER", "", detail)));
     changes.sort_by_key(|change| [FAIL, "WARNING"].contains(&change.action));
     Ok(Recovery { accounts, steps, changes })
@@ -372,6 +373,17 @@ fn wrong_dates(
         }
     }
     found
+}
+
+/// In a lag of the clock, the list of databases may be that of another time. A database that it lacks gets no warning of its own.
+fn doubt_about_lags(cluster: &Cluster<'_>, listing: &Listing, options: &Options) -> Option<Change> {
+    let is_own = |one: &&DatabasePoints| one.points().first().is_some_and(|point| point.cluster_id == cluster.id);
+    let stored = listing.points.databases().filter(is_own).flat_map(DatabasePoints::lags);
+    let logged = listing.state.history.clock().lags().iter().filter(|_| listing.state.cluster_id == cluster.id);
+    let lags = Vec::from_iter(BTreeSet::from_iter(stored.chain(logged).copied()));
+    let why = shortfall::lag_warning(&lags, options.until_ms?)?;
+    let detail = format!("its databases and accounts may be those of another time, because {why}");
+    Some(change(if options.is_exact { FAIL } else { "WARNING" }, "CLUSTER", cluster.id, detail))
 }
 
 fn check_complete(changes: &[Change]) -> Result<()> {

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// Each commit during a lag extends it by a millisecond. Its archive record has the exact lag, so it needs no new marker.
 const PRECISION_MS: u64 = 2_000;
+/// How soon a lost marker is written again. It costs one listing.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone)]
 pub(crate) struct LagMarkers(pub(crate) Context);
@@ -28,7 +30,7 @@ impl Duty for LagMarkers {
         );
         for repository in state.repositories.values().filter(|one| !one.read_only && !lags.is_empty()) {
             let key = (repository.id, lags.clone());
-            if plan.has_waited(&key, Duration::MAX) && plan.running().all(|(other, _)| *other != repository.id) {
+            if plan.has_waited(&key, REPAIR_INTERVAL) && plan.running().all(|(other, _)| *other != repository.id) {
                 plan.start(key);
             }
         }

@@ -166,7 +166,7 @@ impl Clock {
 
     /// Call it after both readings of a step back that the leader has seen.
     pub(crate) fn count_step_back(&mut self, step: Step) {
-        self.lags.count_step_back(step.to_ms, step.size_ms(), self.read_ms.max(self.issued_ms));
+        self.lags.count_step_back(step.from_ms, step.to_ms, self.read_ms.max(self.issued_ms));
     }
 
     /// Call it before [`Clock::read`].

@@ -128,7 +128,7 @@ pub struct Journal {
     pub(crate) checked_weight: u64,
 }
 
-pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
 }
 

@@ -3,7 +3,6 @@
 //! The log sees only readings. A step back is certain, but does not tell whether the clock was wrong before or after it.
 //! A step forward looks like an outage. So the times between a step back and a *gap*, in either order, are in doubt.
 
-use super::history::is_zero;
 use coffer_stdx::time::Lag;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -43,7 +42,7 @@ struct StepBack {
     /// The sum of the gaps since.
     gaps_ms: u64,
     /// The sum of the steps that the leader has seen. A clock that is set back to one time again and again shows only one in its readings.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default)]
     seen_ms: u64,
 }
 
@@ -53,7 +52,7 @@ pub(super) struct Lags {
     periods: Vec<Lag>,
     /// The steps forward, and the intervals between readings that were too long for an idle leader.
     gaps: Vec<Gap>,
-    /// The steps back of over a minute that can still be paired, oldest first.
+    /// The steps back that can still be paired, oldest first. They are paired once they add up to over a minute.
     steps_back: Vec<StepBack>,
 }
 
@@ -91,7 +90,9 @@ impl Lags {
         self.gaps.sort_by_key(|gap| Reverse(gap.size_ms));
         self.gaps.truncate(MAX_GAPS);
         self.steps_back.iter_mut().for_each(|step| step.gaps_ms += size_ms - known_ms);
-        if let Some(start_ms) = self.steps_back.iter().map(|step| step.to_ms).min() {
+        if let Some(start_ms) = self.steps_back.iter().map(|step| step.to_ms).min()
+            && self.steps_back_ms() > TICK_MS
+        {
             let early_ms = self.steps_back[0].gaps_ms.min(self.steps_back_ms());
             self.add(Lag::early(start_ms, to_ms.max(start_ms), early_ms));
         }
@@ -106,12 +107,21 @@ impl Lags {
         }
     }
 
-    /// Adds a step that the leader has seen to the others that came before the clock had caught up.
-    pub(super) fn count_step_back(&mut self, to_ms: u64, size_ms: u64, end_ms: u64) {
-        let Some(last) = self.steps_back.last_mut().filter(|last| to_ms < last.from_ms) else { return };
-        last.seen_ms += size_ms;
-        last.size_ms = last.size_ms.max(last.seen_ms + 2 * TICK_MS);
-        self.pair_with_gaps(end_ms);
+    /// Adds up the steps that the leader has seen, because a clock may be corrected in several small ones.
+    pub(super) fn count_step_back(&mut self, from_ms: u64, to_ms: u64, end_ms: u64) {
+        let size_ms = from_ms - to_ms;
+        match self.steps_back.last_mut().filter(|last| to_ms < last.from_ms) {
+            Some(last) => {
+                // A large step may have come with a fail-over, so that nobody saw it whole.
+                let unseen_ms = if last.size_ms > TICK_MS { 2 * TICK_MS } else { 0 };
+                last.seen_ms += size_ms;
+                last.size_ms = last.size_ms.max(last.seen_ms + unseen_ms);
+            }
+            None => self.remember(StepBack { from_ms, to_ms, size_ms, gaps_ms: 0, seen_ms: size_ms }),
+        }
+        if self.steps_back_ms() > TICK_MS {
+            self.pair_with_gaps(end_ms);
+        }
     }
 
     /// Forgets the times that a step back of over ten minutes to `now_ms` has undone.

@@ -43,6 +43,20 @@ fn went_back(carry: &str, dated_ms: u64) -> String {
     )
 }
 
+/// The warning for a time that lies in one of the `lags`.
+pub(crate) fn lag_warning(lags: &[Lag], until_ms: u64) -> Option<String> {
+    let missing = Lag::including_time(lags, until_ms)
+        .map(|ms| format!("{}, together with all others made up to that later time", went_back("may carry", ms)));
+    let surplus = Lag::excluding_time(lags, until_ms).map(|ms| {
+            format!(
+                "the clock may have been behind, so later commits may carry earlier times. Use AS OF \"{}\" to leave them out",
+                exact_time(ms)
+            )
+        });
+    let why = missing.into_iter().chain(surplus).reduce(|one, other| format!("{one}; and {other}"))?;
+    Some(format!("{why} (ignore this warning if that time gets it too)"))
+}
+
 impl Shortfall<'_> {
     /// The job's warnings.
     pub(super) fn judge(&self) -> Result<Vec<String>> {
@@ -351,18 +365,8 @@ impl Shortfall<'_> {
     fn judge_lags(&self) -> Option<String> {
         let names_change = |ms: u64| ms == self.at_ms() || self.own().is_some_and(|db| self.asked.names_change(db, ms));
         let until_ms = self.until_ms.filter(|ms| !(self.has_fraction && names_change(*ms)))?;
-        let lags =
-            || self.database.lags().chain(self.own().into_iter().flat_map(|_| self.asked.history.clock().lags()));
-        let missing = Lag::including_time(lags(), until_ms)
-            .map(|ms| format!("{}, together with all others made up to that later time", went_back("may carry", ms)));
-        let surplus = Lag::excluding_time(lags(), until_ms).map(|ms| {
-            format!(
-                "the clock may have been behind, so later commits may carry earlier times. Use AS OF \"{}\" to leave them out",
-                exact_time(ms)
-            )
-        });
-        let why = missing.into_iter().chain(surplus).reduce(|one, other| format!("{one}; and {other}"))?;
-        Some(format!("{why} (ignore this warning if that time gets it too)"))
+        let own = self.own().into_iter().flat_map(|_| self.asked.history.clock().lags());
+        lag_warning(&Vec::from_iter(self.database.lags().chain(own).copied()), until_ms)
     }
 
     fn dating(&self) -> Dating<'_> {

@@ -221,6 +221,21 @@ fn steps_back_to_one_time_add_up() {
 }
 
 #[test]
+fn small_steps_back_put_the_time_since_a_gap_in_doubt_once_they_add_up_to_over_a_minute() {
+    let mut sample = started();
+    stepped(&mut sample, START + 1_000, START + 201_000, START + 201_000);
+    let wrong_ms = START + 210_000;
+    load(&mut sample, "p1", wrong_ms);
+    (4..=20).for_each(|minute| expire(&mut sample, START + minute * 60_000));
+    for number in 0..4 {
+        assert_eq!(after_lag(&sample, wrong_ms).is_some(), number > 1);
+        let to_ms = START + 1_180_000 + number * 2_000;
+        stepped(&mut sample, to_ms + 50_000, to_ms, to_ms);
+    }
+    assert!(after_lag(&sample, wrong_ms - 200_000).is_some_and(|later_ms| later_ms >= wrong_ms));
+}
+
+#[test]
 fn steps_forward_in_quick_succession_add_up() {
     let mut sample = started();
     stepped(&mut sample, START + 1_000, START - 303_000, START - 303_000);
