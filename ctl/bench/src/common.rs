@@ -83,6 +83,20 @@ pub(crate) fn data_dir(home: &Home, state: &State) -> Result<PathBuf> {
     Ok(home.data(&first(state, Role::Backend)?.name).join("data"))
 }
 
+/// Runs a statement that starts a job, and returns the job's time and its row of `show`. It polls only if the statement does not wait.
+pub(crate) async fn time_job(
+    session: &mut Session,
+    statement: &str,
+    show: &str,
+    limit: Duration,
+) -> Result<(Duration, Row)> {
+    let begun = Instant::now();
+    let answered = tokio::time::timeout(limit, session.query_now(statement)).await;
+    answered.map_err(|_| Error::timeout(format!("{statement}: no answer after {} s (--limit)", limit.as_secs())))??;
+    let row = wait_for_job(session, show, &["FINISHED"], limit).await?;
+    Ok((begun.elapsed(), row))
+}
+
 /// Polls the statement `show` until its last row has one of the states in `ends`, and returns that row.
 pub(crate) async fn wait_for_job(session: &mut Session, show: &str, ends: &[&str], limit: Duration) -> Result<Row> {
     let begun = Instant::now();

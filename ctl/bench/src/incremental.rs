@@ -10,6 +10,7 @@ mod many;
 mod observe;
 mod one_percent;
 mod overwrite;
+mod reads;
 mod restore;
 mod round_trips;
 mod small_backups;

@@ -163,8 +163,7 @@ class Cluster(Launcher):
         self.sql(f'BACKUP SNAPSHOT shop.{label} TO {repository} PROPERTIES ("type" = "full", "wait" = "true")')
 
     def restore(self, source: str = "DATABASE shop FROM safe") -> None:
-        self.sql(f'RESTORE {source} PROPERTIES ("force_download" = "true", "replication_num" = "1")')
-        self.wait_for_job("SHOW BRIEF RESTORE FROM shop")
+        self.sql(f'RESTORE {source} PROPERTIES ("force_download" = "true", "replication_num" = "1", "wait" = "true")')
 
     def note_memory(self, pid: int) -> None:
         """Records and resets the peak resident memory of a process and of its children, which are query workers."""

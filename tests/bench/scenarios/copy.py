@@ -22,8 +22,7 @@ def back_up(cluster: Cluster, label: str) -> None:
 
 
 def copy(cluster: Cluster, target: str) -> None:
-    cluster.sql(f"COPY REPOSITORY safe TO {target}")
-    cluster.wait_for_job("SHOW COPY")
+    cluster.sql(f'COPY REPOSITORY safe TO {target} PROPERTIES ("wait" = "true")')
 
 
 def measure(buckets: Buckets, place: str, action: Callable[[], None]) -> tuple[float, int]:

@@ -11,7 +11,7 @@ use coffer_ctl::tour::load::Loader;
 use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
 use coffer_store::Store;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(super) const DATABASE: &str = "bench";
 pub(super) const TABLE: &str = "measured";
@@ -98,7 +98,7 @@ impl<'a> Stage<'a> {
 
     async fn backup(&mut self, repository: &str, label: &str, kind: &str) -> Result<Duration> {
         let statement = format!(
-            "BACKUP SNAPSHOT {DATABASE}.{label} TO {repository} ON ({TABLE}) PROPERTIES (\"type\" = \"{kind}\")"
+            "BACKUP SNAPSHOT {DATABASE}.{label} TO {repository} ON ({TABLE}) PROPERTIES (\"type\" = \"{kind}\", \"wait\" = \"true\")"
         );
         let show = client::show_backup(DATABASE, label);
         self.job(&statement, &show, &format!("BACKUP {label}")).await
@@ -109,7 +109,7 @@ impl<'a> Stage<'a> {
         let replicas = self.state.of_role(Role::Backend).count();
         let statement = format!(
             "RESTORE SNAPSHOT {DATABASE}.`{label}` FROM {repository} ON ({TABLE} AS {COPY}) \
-             PROPERTIES (\"replication_num\" = \"{replicas}\", \"force_download\" = \"true\")"
+             PROPERTIES (\"replication_num\" = \"{replicas}\", \"force_download\" = \"true\", \"wait\" = \"true\")"
         );
         common::settle().await?;
         let took = self.job(&statement, &format!("SHOW RESTORE FROM {DATABASE}"), "RESTORE").await?;
@@ -135,10 +135,8 @@ impl<'a> Stage<'a> {
 
     pub(super) async fn job(&mut self, statement: &str, show: &str, name: &str) -> Result<Duration> {
         reset_peak_memory(self.state)?;
-        let (limit, begun) = (self.limit(), Instant::now());
-        self.session.query_now(statement).await?;
-        common::wait_for_job(&mut self.session, show, &["FINISHED"], limit).await?;
-        let took = begun.elapsed();
+        let limit = self.limit();
+        let (took, _) = common::time_job(&mut self.session, statement, show, limit).await?;
         self.peaks.record(self.state, name);
         Ok(took)
     }

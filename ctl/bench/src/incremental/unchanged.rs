@@ -1,10 +1,10 @@
 //! A backup of many unchanged tablets must read no data file, write no pack and add little metadata.
 //!
-//! Reads are detected by access times, which are reset before each backup so that `relatime` updates them. The first backup
-//! reads every file and so shows whether the file system records reads.
+//! The first backup reads every file, and so shows whether reads are detected.
 
 use super::data;
 use super::observe::{requests, usage};
+use super::reads::ReadWatch;
 use super::stage::{CHAIN, Stage};
 use crate::common::{self, Target};
 use crate::files::Files;
@@ -13,10 +13,6 @@ use crate::rows::ROWS_PER_TABLET;
 use crate::{idle, report};
 use coffer_ctl::client::progress;
 use coffer_stdx::Result;
-use coffer_stdx::error::Context;
-use std::fs::{File, FileTimes};
-use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 const MAX_BUCKETS: u32 = 100;
 
@@ -34,15 +30,17 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     let (data, links) = (common::data_dir(stage.home, stage.state)?, stage.home.repos().join("files"));
     let files = Files::link_current(&[data], &links)?.paths;
 
-    reset_access_times(&files).await?;
+    let watch = ReadWatch::start(&files)?;
+    common::settle().await?;
     report::times("first BACKUP", &[stage.incremental("run_1").await?]);
     // Wait until the job has removed its lease.
     requests(stage).await?;
-    let (read, before) = (count_read(&files)?, usage(stage, CHAIN).await?);
+    let (read, before) = (watch.count()?, usage(stage, CHAIN).await?);
     report::figure("first BACKUP, data files read", &format!("{read} of {}", files.len()));
     report::figure("first BACKUP, packs written", &before.packs.to_string());
 
-    reset_access_times(&files).await?;
+    let watch = ReadWatch::start(&files)?;
+    common::settle().await?;
     report::times("second BACKUP", &[stage.incremental("run_2").await?]);
     requests(stage).await?;
     let after = usage(stage, CHAIN).await?;
@@ -50,9 +48,9 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     report::target("second BACKUP, bytes added to the repository", added as f64, Target::AtMost(65_536.0));
     report::target("second BACKUP, packs written", after.packs.abs_diff(before.packs) as f64, Target::AtMost(0.0));
     if read > 0 && read == files.len() {
-        report::target("second BACKUP, data files read", count_read(&files)? as f64, Target::AtMost(0.0));
+        report::target("second BACKUP, data files read", watch.count()? as f64, Target::AtMost(0.0));
     } else {
-        report::figure("second BACKUP, data files read", "NOT MEASURED: put --dir on a file system with access times");
+        report::figure("second BACKUP, data files read", "NOT MEASURED: inotify did not report all reads of the first");
     }
 
     if let Some(restic) = restic {
@@ -62,21 +60,4 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
         report::size("restic, added to the repository", usage(stage, RESTIC).await?.bytes.saturating_sub(before));
     }
     Ok(())
-}
-
-async fn reset_access_times(files: &[PathBuf]) -> Result<()> {
-    for path in files {
-        let reset = File::open(path).and_then(|file| file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH)));
-        reset.context(|| format!("reset the access time of {}", path.display()))?;
-    }
-    common::settle().await
-}
-
-fn count_read(files: &[PathBuf]) -> Result<usize> {
-    let mut count = 0;
-    for path in files {
-        let accessed = std::fs::metadata(path).and_then(|metadata| metadata.accessed());
-        count += usize::from(accessed.context(|| format!("read the access time of {}", path.display()))? != UNIX_EPOCH);
-    }
-    Ok(count)
 }

@@ -14,7 +14,7 @@ use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The repository's encryption passphrase. It is not a secret, because it protects only generated rows.
 const PASSPHRASE: &str = "measured, not secret";
@@ -78,7 +78,7 @@ impl<'a> Stage<'a> {
     /// Takes a full backup, with the repository's name as its label.
     pub(super) async fn backup(&mut self, repository: &str) -> Result<Duration> {
         let statement = format!(
-            "BACKUP SNAPSHOT bench.{repository} TO {repository} ON (measured) PROPERTIES (\"type\" = \"full\")"
+            "BACKUP SNAPSHOT bench.{repository} TO {repository} ON (measured) PROPERTIES (\"type\" = \"full\", \"wait\" = \"true\")"
         );
         let show = client::show_backup("bench", repository);
         Ok(self.job(&statement, &show).await?.0)
@@ -87,7 +87,7 @@ impl<'a> Stage<'a> {
     pub(super) async fn restore(&mut self, repository: &str) -> Result<Duration> {
         let statement = format!(
             "RESTORE SNAPSHOT bench.{repository} FROM {repository} ON (measured AS restored) \
-             PROPERTIES (\"replication_num\" = \"1\", \"force_download\" = \"true\")"
+             PROPERTIES (\"replication_num\" = \"1\", \"force_download\" = \"true\", \"wait\" = \"true\")"
         );
         Ok(self.job(&statement, "SHOW RESTORE FROM bench").await?.0)
     }
@@ -103,7 +103,7 @@ impl<'a> Stage<'a> {
 
     pub(super) async fn verify(&mut self, repository: &str) -> Result<Duration> {
         reset_peak_memory(self.state)?;
-        let statement = format!("VERIFY REPOSITORY {repository} PROPERTIES (\"mode\" = \"full\")");
+        let statement = format!("VERIFY REPOSITORY {repository} PROPERTIES (\"mode\" = \"full\", \"wait\" = \"true\")");
         let (took, row) = self.job(&statement, "SHOW VERIFY").await?;
         if row.get("Status") != "[OK]" {
             return Err(Error::corrupt(format!("{statement}: {}", row.get("Status"))));
@@ -117,9 +117,7 @@ impl<'a> Stage<'a> {
     }
 
     async fn job(&mut self, statement: &str, show: &str) -> Result<(Duration, Row)> {
-        let (limit, begun) = (self.limit(), Instant::now());
-        self.session.query_now(statement).await?;
-        let row = common::wait_for_job(&mut self.session, show, &["FINISHED"], limit).await?;
-        Ok((begun.elapsed(), row))
+        let limit = self.limit();
+        common::time_job(&mut self.session, statement, show, limit).await
     }
 }
