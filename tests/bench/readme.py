@@ -61,7 +61,7 @@ def row(title: str, seconds: float, peers: dict[str, float], ratio: float, digit
 
 def clickhouse_rows(measured: Data) -> list[list[str]]:
     ours, theirs = (figure(measured, "lineitem", f"{side}, stored") for side in ("Coffer", "ClickHouse"))
-    titles = {"backup": f"BACKUP of TPC-H lineitem to S3, {ours} ({theirs} in ClickHouse)", "restore": "RESTORE of those rows"}
+    titles = {"backup": f"BACKUP of TPC-H lineitem to S3 (SeaweedFS), {ours} ({theirs} in ClickHouse)", "restore": "RESTORE of those rows"}
     rows = []
     for way, title in titles.items():
         coffer, clickhouse = (number(figure(measured, "lineitem", f"{side}, {way}")) for side in ("Coffer", "ClickHouse"))
