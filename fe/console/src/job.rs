@@ -6,7 +6,7 @@ use crate::fields::url;
 use crate::layout::{self, Tone};
 use crate::{format, text};
 use coffer_stdx::units::shown_bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::{BTreeMap, HashMap};
 
 /// The activities of a job that has not ended, as a filter value.
@@ -59,7 +59,7 @@ impl<'a> Job<'a> {
         }
     }
 
-    pub(crate) fn link(self) -> Markup {
+    pub(crate) fn link(self) -> Html {
         html! { a href=(url("/job", &[("id", self.0.get("JobId"))])) { (text::wrap(&self.title())) } }
     }
 
@@ -73,7 +73,7 @@ impl<'a> Job<'a> {
         }
     }
 
-    pub(crate) fn badge(self) -> Markup {
+    pub(crate) fn badge(self) -> Html {
         layout::badge(self.tone(), if self.activity() == "DAMAGED" { "DAMAGE FOUND" } else { self.activity() })
     }
 
@@ -84,7 +84,7 @@ impl<'a> Job<'a> {
         self.0.optional("Cause").or_else(found)
     }
 
-    pub(crate) fn progress(self) -> Markup {
+    pub(crate) fn progress(self) -> Html {
         let row = self.0;
         let (done, total) = (row.number("BytesDone").unwrap_or(0), row.number("BytesTotal").unwrap_or(0));
         let is_moving = self.activity() == "RUNNING";
@@ -102,7 +102,7 @@ impl<'a> Job<'a> {
     }
 
     /// The size of an ended job, and where its bytes came from.
-    pub(crate) fn data(self) -> Markup {
+    pub(crate) fn data(self) -> Html {
         let parts = [
             ("NewBytes", "uploaded"),
             ("DownloadedBytes", "downloaded"),
@@ -123,7 +123,7 @@ impl<'a> Job<'a> {
     }
 
     /// The buttons of an unfinished job. On the job's own page they offer several lengths of pause, and return to it.
-    fn controls(self, visit: &Visit, own_page: bool) -> Markup {
+    fn controls(self, visit: &Visit, own_page: bool) -> Html {
         let (row, title) = (self.0, self.title());
         let button = |verb: &str, minutes: &str, text: &str| {
             let hidden = [
@@ -151,7 +151,7 @@ impl<'a> Job<'a> {
     }
 
     /// An unfinished job with its progress, errors and buttons. `backends` is the result of SHOW BACKENDS.
-    pub(crate) fn card(self, visit: &Visit, backends: &Table, own_page: bool) -> Markup {
+    pub(crate) fn card(self, visit: &Visit, backends: &Table, own_page: bool) -> Html {
         let row = self.0;
         html! {
             section.card.job {
@@ -176,7 +176,7 @@ fn first_error(cell: &str) -> &str {
     first.split_once(": ").map_or(first, |(_, message)| message)
 }
 
-fn backend_line(backends: &Table, id: &str, work: &Work) -> Markup {
+fn backend_line(backends: &Table, id: &str, work: &Work) -> Html {
     let backend = backends.rows().find(|backend| backend.get("BackendId") == id);
     let address =
         backend.map_or_else(|| id.to_owned(), |row| format!("{}:{}", row.get("Host"), row.get("HeartbeatPort")));

@@ -4,9 +4,9 @@ use crate::console::{REUSE, Visit};
 use crate::fields::url;
 use crate::{format, text};
 use axum::http::{StatusCode, header};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use coffer_stdx::{Error, ErrorKind, Result};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 pub(crate) const PAGE_ROWS: usize = 50;
 /// The MySQL error number of a statement whose user has been dropped.
@@ -44,22 +44,22 @@ pub(crate) struct Page<'a> {
 }
 
 impl Page<'_> {
-    pub(crate) fn render(self, visit: &Visit, content: Result<Markup>) -> Response {
+    pub(crate) fn render(self, visit: &Visit, content: Result<Html>) -> Response {
         self.render_form(visit, content, None)
     }
 
     /// Like [`Page::render`], but also shows `refusal`, the error that rejected a form, above the content.
-    pub(crate) fn render_form(self, visit: &Visit, content: Result<Markup>, refusal: Option<&Error>) -> Response {
-        self.frame(visit, &Markup::default(), content, refusal)
+    pub(crate) fn render_form(self, visit: &Visit, content: Result<Html>, refusal: Option<&Error>) -> Response {
+        self.frame(visit, &Html::default(), content, refusal)
     }
 
     /// Like [`Page::render`], with a form above the content. Refreshes leave the form and its input alone.
-    pub(crate) fn render_below(self, visit: &Visit, form: &Markup, content: Result<Markup>) -> Response {
+    pub(crate) fn render_below(self, visit: &Visit, form: &Html, content: Result<Html>) -> Response {
         self.frame(visit, form, content, None)
     }
 
     /// Like [`Page::render_below`]. If the content is not ready, renders a placeholder that the browser reloads.
-    pub(crate) fn render_slow(self, visit: &Visit, form: &Markup, content: Result<Option<Markup>>) -> Response {
+    pub(crate) fn render_slow(self, visit: &Visit, form: &Html, content: Result<Option<Html>>) -> Response {
         if let Some(content) = content.transpose() {
             return self.frame(visit, form, content, None);
         }
@@ -67,11 +67,11 @@ impl Page<'_> {
         let reuse = self.refresh.is_none().then_some((REUSE, "true"));
         let query: Vec<_> = visit.fields.iter().filter(|(key, _)| *key != REUSE).chain(reuse).collect();
         let waiting = html! { p #pending.notice.busy role="status" { "Still reading. This page reloads by itself." } };
-        let page = Page { refresh: None, ..self }.frame(visit, &Markup::default(), Ok(waiting), None);
+        let page = Page { refresh: None, ..self }.frame(visit, &Html::default(), Ok(waiting), None);
         ([(header::REFRESH, format!("0; url={}", url(&visit.path, &query)))], page).into_response()
     }
 
-    fn frame(self, visit: &Visit, fixed: &Markup, content: Result<Markup>, refusal: Option<&Error>) -> Response {
+    fn frame(self, visit: &Visit, fixed: &Html, content: Result<Html>, refusal: Option<&Error>) -> Response {
         let error = refusal.or(content.as_ref().err());
         if error.is_some_and(|error| error.number() == ACCOUNT_IS_GONE) {
             visit.console.sessions().close(&visit.token);
@@ -110,7 +110,7 @@ impl Page<'_> {
     }
 }
 
-fn age_note(visit: &Visit) -> Markup {
+fn age_note(visit: &Visit) -> Html {
     let (seconds, query) =
         (visit.age().as_secs(), visit.fields.iter().filter(|(key, _)| ![REUSE, "page"].contains(key)));
     html! {
@@ -120,7 +120,7 @@ fn age_note(visit: &Visit) -> Markup {
     }
 }
 
-pub(crate) fn document(status: StatusCode, title: &str, body: &Markup) -> Response {
+pub(crate) fn document(status: StatusCode, title: &str, body: &Html) -> Response {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -135,7 +135,7 @@ pub(crate) fn document(status: StatusCode, title: &str, body: &Markup) -> Respon
             body { (body) }
         }
     };
-    (status, Html(page.into_string())).into_response()
+    (status, axum::response::Html(page.into_string())).into_response()
 }
 
 pub(crate) fn status_of(error: &Error) -> StatusCode {
@@ -148,11 +148,11 @@ pub(crate) fn status_of(error: &Error) -> StatusCode {
     }
 }
 
-pub(crate) fn problem(error: &Error) -> Markup {
+pub(crate) fn problem(error: &Error) -> Html {
     html! { div.notice.bad role="alert" { (text::message(error.message())) } }
 }
 
-pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content: Markup) -> Markup {
+pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content: Html) -> Html {
     html! {
         form method="post" action=(action) {
             input type="hidden" name="csrf" value=(visit.csrf);
@@ -163,21 +163,21 @@ pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content
 }
 
 /// A form with one button. `subject` goes into its `aria-label`, by which `live.js` restores focus after a refresh.
-pub(crate) fn button(visit: &Visit, action: &str, hidden: &[(&str, &str)], text: &str, subject: &str) -> Markup {
+pub(crate) fn button(visit: &Visit, action: &str, hidden: &[(&str, &str)], text: &str, subject: &str) -> Html {
     form(visit, action, hidden, html! { button aria-label={ (text) ": " (subject) } { (text) } })
 }
 
 /// A link that looks like a [`button`].
-pub(crate) fn link_button(path: &str, query: &[(&str, &str)], text: &str, subject: &str) -> Markup {
+pub(crate) fn link_button(path: &str, query: &[(&str, &str)], text: &str, subject: &str) -> Html {
     html! { a.button href=(url(path, query)) aria-label={ (text) ": " (subject) } { (text) } }
 }
 
 /// A number of rows or other things.
-pub(crate) fn number(value: Option<u64>, absent: &str) -> Markup {
+pub(crate) fn number(value: Option<u64>, absent: &str) -> Html {
     html! { @if let Some(value) = value { span.figure { (format::number(value)) } } @else { span.muted { (absent) } } }
 }
 
-pub(crate) fn bytes(count: u64) -> Markup {
+pub(crate) fn bytes(count: u64) -> Html {
     html! { span.figure { (format::bytes(count)) } }
 }
 
@@ -202,12 +202,12 @@ impl Tone {
     }
 }
 
-pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+pub(crate) fn badge(tone: Tone, text: &str) -> Html {
     html! { span.badge.(tone.class()) { (text) } }
 }
 
 /// Renders a table. On a narrow screen each row becomes a card, with the headings as labels.
-pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [Markup; N]>) -> Markup {
+pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [Html; N]>) -> Html {
     html! {
         table {
             thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
@@ -220,7 +220,7 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Ite
     }
 }
 
-pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
+pub(crate) fn time(cell: Option<&str>, absent: &str) -> Html {
     html! {
         @if let Some(cell) = cell {
             // A narrow column may wrap between the date and the time of day, but not at a hyphen.
@@ -231,19 +231,19 @@ pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
 }
 
 /// Placeholder for an empty list, with an example statement that creates an entry.
-pub(crate) fn empty(text: &str, statement: &str) -> Markup {
+pub(crate) fn empty(text: &str, statement: &str) -> Html {
     html! { div.empty { p { (text) } pre { (statement) } } }
 }
 
 /// A link to another page of the list at `path`, with the same filters.
-pub(crate) fn page_link(visit: &Visit, path: &str, text: &str, page: usize) -> Markup {
+pub(crate) fn page_link(visit: &Visit, path: &str, text: &str, page: usize) -> Html {
     let number = page.to_string();
     let query: Vec<_> = visit.fields.iter().filter(|(key, _)| *key != "page").chain([("page", &*number)]).collect();
     html! { a href=(url(path, &query)) { (text) } }
 }
 
 /// The part of `items` that the `page` field selects, and links to the other pages.
-pub(crate) fn paged<'a, T>(visit: &Visit, path: &str, items: &'a [T]) -> (&'a [T], Markup) {
+pub(crate) fn paged<'a, T>(visit: &Visit, path: &str, items: &'a [T]) -> (&'a [T], Html) {
     let pages = items.len().div_ceil(PAGE_ROWS).max(1);
     let page = visit.fields.get("page").parse().unwrap_or(1).clamp(1, pages);
     let link = |text: &str, to: usize| page_link(visit, path, text, to);

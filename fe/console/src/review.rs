@@ -4,7 +4,7 @@ use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use crate::layout::{self, Tone};
 use crate::{format, text};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::HashSet;
 
 /// The form field that holds the fingerprint of what the operator confirmed.
@@ -44,14 +44,7 @@ impl Review {
     }
 
     /// `plan` and the statements, with `back` and a button that posts the request's fields again.
-    pub(crate) fn render(
-        &self,
-        visit: &Visit,
-        plan: Markup,
-        back: Markup,
-        button: &str,
-        is_destructive: bool,
-    ) -> Markup {
+    pub(crate) fn render(&self, visit: &Visit, plan: Html, back: Html, button: &str, is_destructive: bool) -> Html {
         let choices: Vec<_> = visit.fields.iter().filter(|(key, _)| !["csrf", CONFIRMED].contains(key)).collect();
         let buttons = html! {
             div.buttons {
@@ -74,11 +67,11 @@ impl Review {
     pub(crate) fn render_restore(
         &self,
         visit: &Visit,
-        facts: Markup,
+        facts: Html,
         plan: &Table,
         database: &str,
         change: &str,
-    ) -> Markup {
+    ) -> Html {
         let is_new = plan.rows().any(|row| row.get("Action") == "CREATE" && row.get("Type") == "DATABASE");
         let replaced = plan.rows().filter(is_destructive).map(|row| row.get("Table")).collect::<HashSet<_>>().len();
         let shown = html! {
@@ -99,7 +92,7 @@ impl Review {
     }
 }
 
-pub(crate) fn warnings(plan: &Table) -> Markup {
+pub(crate) fn warnings(plan: &Table) -> Html {
     html! { @for row in plan.rows().filter(|row| row.get("Action") == "WARNING") { div.notice.warning { (text::message(row.get("Detail"))) } } }
 }
 
@@ -107,7 +100,7 @@ fn is_destructive(row: &Row<'_>) -> bool {
     matches!(row.get("Action"), "REPLACE" | "DROP")
 }
 
-fn changes(plan: &Table, database: &str) -> Markup {
+fn changes(plan: &Table, database: &str) -> Html {
     let mut rows: Vec<Row<'_>> = plan.rows().filter(|row| row.get("Action") != "WARNING").collect();
     if rows.len() > MAX_PLAN_ROWS {
         rows.sort_by_key(|row| (!matches!(row.get("Action"), "READ" | "TOTAL"), !is_destructive(row)));

@@ -1,6 +1,6 @@
 //! Text from the cluster as markup: names that may wrap, and errors whose detail is folded.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Words up to this length never wrap. Longer ones, such as paths and generated labels, get break opportunities.
 const MAX_WORD_CHARS: usize = 20;
@@ -10,7 +10,7 @@ const DETAILS: &str = " Details: ";
 const MAX_LEAD_CHARS: usize = 300;
 
 /// Text in which only long words can be broken, after punctuation where possible.
-pub(crate) fn wrap(text: &str) -> Markup {
+pub(crate) fn wrap(text: &str) -> Html {
     html! {
         @for word in text.split_inclusive(char::is_whitespace) {
             @if word.trim_end().chars().count() <= MAX_WORD_CHARS { (word) }
@@ -34,7 +34,7 @@ fn split(message: &str) -> (String, &str) {
 }
 
 /// An error or warning: its lead sentence, with the rest folded.
-pub(crate) fn message(message: &str) -> Markup {
+pub(crate) fn message(message: &str) -> Html {
     let (lead, detail) = split(message);
     html! {
         div.message {
@@ -45,7 +45,7 @@ pub(crate) fn message(message: &str) -> Markup {
 }
 
 /// A cell with one message per line, in small print.
-pub(crate) fn notes(cell: &str) -> Markup {
+pub(crate) fn notes(cell: &str) -> Html {
     html! { @for line in cell.lines() { div.note { (message(line)) } } }
 }
 

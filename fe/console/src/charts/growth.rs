@@ -1,12 +1,12 @@
 //! A line chart of a quantity over time.
 
 use super::{WIDTH, Window};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const HEIGHT: f64 = 100.0;
 
 /// `values` are pairs of a time and a quantity, oldest first. The scale starts at zero.
-pub(crate) fn line(title: &str, window: Window, values: &[(i64, u64)], unit: fn(u64) -> String) -> Markup {
+pub(crate) fn line(title: &str, window: Window, values: &[(i64, u64)], unit: fn(u64) -> String) -> Html {
     let largest = values.iter().map(|(_, value)| *value).max().unwrap_or(0);
     let place = |(ms, value): &(i64, u64)| {
         format!("{},{:.1}", window.x(*ms), HEIGHT - HEIGHT * *value as f64 / largest.max(1) as f64)

@@ -5,7 +5,7 @@ pub(crate) mod snapshots;
 pub(crate) mod timeline;
 
 use crate::format;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The width of a chart over time, in the units of its view box.
 const WIDTH: i64 = 1_000;
@@ -27,7 +27,7 @@ impl Window {
         ((ms - self.first_ms) * WIDTH / (self.last_ms - self.first_ms).max(1)).clamp(0, WIDTH)
     }
 
-    fn axis(self) -> Markup {
+    fn axis(self) -> Html {
         html! { div.axis { @for ms in [self.first_ms, self.last_ms] { span { (format::time(ms / 1_000)) } } } }
     }
 }

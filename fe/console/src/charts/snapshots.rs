@@ -2,7 +2,7 @@
 
 use crate::format;
 use crate::snapshots::Snapshot;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Number of time intervals, one bar each, that the timeline is divided into.
 const BINS: usize = 100;
@@ -11,7 +11,7 @@ const MIN_BARS: usize = 20;
 const HEIGHT: f64 = 100.0;
 
 /// A chart of when the snapshots were taken, from the oldest until now. Gaps are periods without a snapshot.
-pub(crate) fn timeline(snapshots: &[&Snapshot], now: i64) -> Markup {
+pub(crate) fn timeline(snapshots: &[&Snapshot], now: i64) -> Html {
     let first = snapshots.iter().map(|snapshot| snapshot.time).min().unwrap_or(now);
     let last = snapshots.iter().map(|snapshot| snapshot.time).fold(now, i64::max);
     let span = last - first + 1;
@@ -40,7 +40,7 @@ pub(crate) fn timeline(snapshots: &[&Snapshot], now: i64) -> Markup {
 }
 
 /// A bar chart of each snapshot's logical size and the bytes that it added to the repository, oldest first.
-pub(crate) fn sizes(newest_first: &[&Snapshot]) -> Markup {
+pub(crate) fn sizes(newest_first: &[&Snapshot]) -> Html {
     let largest = newest_first.iter().map(|snapshot| snapshot.logical_bytes).max().unwrap_or(0);
     let bar = |class: &str, at: usize, bytes: u64| {
         // Use a minimum height of 1, so that a small nonzero size stays visible.

@@ -4,7 +4,7 @@ use super::{WIDTH, Window};
 use crate::cluster::Row;
 use crate::format;
 use crate::points::{Kind, Point};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeMap;
 
 /// The width of the mark of an instant. Marks of one kind that are closer than this are drawn once.
@@ -73,7 +73,7 @@ pub(crate) fn mark_of_statement(row: Row<'_>) -> Option<Mark> {
 }
 
 /// Draws the lanes, each with its title. `live.js` shows the slider, and lets it and clicks choose the moment.
-pub(crate) fn render(window: Window, lanes: &[(String, Vec<Mark>)]) -> Markup {
+pub(crate) fn render(window: Window, lanes: &[(String, Vec<Mark>)]) -> Html {
     let is_used = |look: &Look| lanes.iter().flat_map(|(_, marks)| marks).any(|mark| mark.look == *look);
     html! {
         figure #lanes data-first=(window.first_ms) data-last=(window.last_ms) {
@@ -85,7 +85,7 @@ pub(crate) fn render(window: Window, lanes: &[(String, Vec<Mark>)]) -> Markup {
     }
 }
 
-fn lane(window: Window, title: &str, marks: &[Mark]) -> Markup {
+fn lane(window: Window, title: &str, marks: &[Mark]) -> Html {
     let mut drawn = BTreeMap::new();
     for mark in marks.iter().filter(|mark| window.overlaps(mark.start_ms, mark.end_ms)) {
         let (x, end) = (window.x(mark.start_ms), window.x(mark.end_ms));

@@ -6,7 +6,7 @@ use crate::layout::{self, Page, Section, Tone};
 use crate::{format, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const EXAMPLE: &str = "ALTER BACKUP SCHEDULE hourly SET PROPERTIES (\"continuous\" = \"10 SECOND\");";
 
@@ -14,12 +14,12 @@ pub(crate) async fn page(visit: Visit) -> Response {
     let title = format!("Restorable times in {}", visit.fields.get("repository"));
     Page { section: Section::Repositories, title: &title, refresh: None }.render_slow(
         &visit,
-        &Markup::default(),
+        &Html::default(),
         content(&visit).await,
     )
 }
 
-async fn content(visit: &Visit) -> Result<Option<Markup>> {
+async fn content(visit: &Visit) -> Result<Option<Html>> {
     let repository = visit.fields.required("repository")?;
     super::find_repository(&visit.read("SHOW REPOSITORIES").await?, repository)?;
     let Some(table) = visit.wait(visit.start(&sql::archive(repository))?).await.transpose()? else { return Ok(None) };
@@ -37,7 +37,7 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
     }))
 }
 
-fn cells(repository: &str, row: Row<'_>) -> [Markup; 5] {
+fn cells(repository: &str, row: Row<'_>) -> [Html; 5] {
     let tone = match row.get("State") {
         "RESTORABLE" => Tone::Good,
         "DAMAGED" => Tone::Bad,

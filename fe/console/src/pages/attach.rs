@@ -5,7 +5,7 @@ use crate::layout::{self, Page, Section};
 use crate::{actions, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const PERIODS: [(&str, &str); 3] = [("1 DAY", "a day"), ("1 HOUR", "an hour"), ("7 DAY", "a week")];
 
@@ -26,7 +26,7 @@ async fn render(visit: &Visit, error: Option<&Error>) -> Response {
     Page { section: Section::Undo, title: &title, refresh: None }.render_form(visit, content(visit).await, error)
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let fields = &visit.fields;
     let repositories = visit.read("SHOW REPOSITORIES").await?;
     let repository = super::find_repository(&repositories, fields.required("repository")?)?;

@@ -6,7 +6,7 @@ use crate::layout::{self, Page, Section};
 use crate::{actions, format, sql};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) async fn page(visit: Visit) -> Response {
     render(&visit, None).await
@@ -24,7 +24,7 @@ async fn render(visit: &Visit, error: Option<&Error>) -> Response {
     Page { section: Section::Overview, title: &title, refresh: None }.render_form(visit, content(visit).await, error)
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let fields = &visit.fields;
     let database = fields.required("database")?;
     // Run only to check that the database exists; the result is unused.

@@ -6,7 +6,7 @@ use crate::layout::{self, Page, Section};
 use crate::{actions, sql};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) async fn page(visit: Visit) -> Response {
     render(&visit, None).await
@@ -31,7 +31,7 @@ async fn render(visit: &Visit, error: Option<&Error>) -> Response {
     )
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let (source, label) = (visit.fields.required("repository")?, visit.fields.get("label"));
     let table = visit.read("SHOW REPOSITORIES").await?;
     super::find_repository(&table, source)?;

@@ -8,7 +8,7 @@ use crate::sql::deleted::{Deletion, Identity};
 use crate::{actions, format, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Later changes of other kinds may have been meant to affect the deleted rows too.
 const LOADS: [&str; 4] = ["INSERT", "STREAM LOAD", "BROKER LOAD", "ADD PARTITION"];
@@ -26,15 +26,15 @@ pub(crate) async fn page(visit: Visit) -> Response {
             }
         }
         Ok(Some((Some(review), facts))) => {
-            Ok(Some(review.render(&visit, facts, Markup::default(), "Put the rows back", false)))
+            Ok(Some(review.render(&visit, facts, Html::default(), "Put the rows back", false)))
         }
         other => other.map(|planned| planned.map(|(_, facts)| facts)),
     };
-    page.render_slow(&visit, &Markup::default(), content)
+    page.render_slow(&visit, &Html::default(), content)
 }
 
 /// `None` while the rows are being counted. There is no review if nothing is left to put back, or a choice is open.
-async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Markup)>> {
+async fn plan(visit: &Visit) -> Result<Option<(Option<Review>, Html)>> {
     let (database, table) = (visit.fields.required("database")?, visit.fields.required("table")?);
     let unknown = || {
         Error::not_found(format!(

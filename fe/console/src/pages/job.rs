@@ -8,7 +8,7 @@ use crate::layout::{self, Page, Section};
 use crate::{sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const MAX_DAMAGED_OBJECTS: usize = 100;
 /// Maximum snapshots, and maximum partitions, named per damaged object.
@@ -19,7 +19,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     Page { section: Section::Jobs, title: &title, refresh: Some(2) }.render(&visit, content(&visit).await)
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let id = sql::job_id(visit.fields.get("id"))?;
     let table = visit.read(&sql::job_list(&[("id", &id.to_string())])?).await?;
     let gone = || Error::not_found(format!("Job {id} does not exist, or is no longer among the recent jobs"));
@@ -63,7 +63,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     })
 }
 
-fn cells(damaged: &DamagedObject) -> [Markup; 3] {
+fn cells(damaged: &DamagedObject) -> [Html; 3] {
     let names = |all: &[String]| {
         html! {
             (text::wrap(&all[..all.len().min(MAX_NAMES)].join(", ")))

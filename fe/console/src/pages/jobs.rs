@@ -7,7 +7,7 @@ use crate::layout::{self, PAGE_ROWS, Page, Section};
 use crate::{sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The form fields, which are also the filters of `SHOW PROC '/jobs/list'`.
 const FILTERS: [&str; 5] = ["database", "kind", "activity", "repository", "label"];
@@ -39,7 +39,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     page.render_below(&visit, &form.unwrap_or_default(), content)
 }
 
-fn form(visit: &Visit, databases: &Table, repositories: &Table) -> Markup {
+fn form(visit: &Visit, databases: &Table, repositories: &Table) -> Html {
     let select = |title: &str, field: &str, options: &[(&str, &str)]| {
         let chosen = visit.fields.get(field);
         html! {
@@ -71,7 +71,7 @@ fn is_filtered(visit: &Visit) -> bool {
     FILTERS.iter().any(|name| !visit.fields.get(name).trim().is_empty())
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let page = visit.fields.get("page").parse::<usize>().unwrap_or(1).max(1);
     // One more row than is shown tells whether there is a next page.
     let (offset, limit) = ((page - 1).saturating_mul(PAGE_ROWS).to_string(), (PAGE_ROWS + 1).to_string());
@@ -107,7 +107,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
     })
 }
 
-fn cells(job: Job<'_>) -> [Markup; 5] {
+fn cells(job: Job<'_>) -> [Html; 5] {
     let row = job.0;
     [
         html! { (job.link()) @if row.optional("DbName").is_some() { small { "Repository " (text::wrap(row.get("Repository"))) } } },

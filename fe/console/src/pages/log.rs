@@ -6,7 +6,7 @@ use crate::layout::{self, Page, Section, Tone};
 use crate::{format, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const MAX_ENTRIES: usize = 1_000;
 const DAY_MS: i64 = 86_400_000;
@@ -32,7 +32,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     Page { section: Section::Repositories, title: &title, refresh: None }.render_slow(&visit, &form, content)
 }
 
-async fn content(visit: &Visit, days: [&str; 2], only_weakening: bool) -> Result<Option<Markup>> {
+async fn content(visit: &Visit, days: [&str; 2], only_weakening: bool) -> Result<Option<Html>> {
     let name = visit.fields.required("repository")?;
     super::find_repository(&visit.read("SHOW REPOSITORIES").await?, name)?;
     let read = visit.start(&sql::log(name, days, only_weakening, MAX_ENTRIES))?;
@@ -46,7 +46,7 @@ async fn content(visit: &Visit, days: [&str; 2], only_weakening: bool) -> Result
     }))
 }
 
-fn cells(row: Row<'_>) -> [Markup; 5] {
+fn cells(row: Row<'_>) -> [Html; 5] {
     let tone = match row.get("Outcome") {
         "OK" => Tone::Good,
         "FAILED" | "DAMAGED" => Tone::Bad,

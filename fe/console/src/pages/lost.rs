@@ -8,7 +8,7 @@ use crate::review::Review;
 use crate::{actions, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const ALLOW_EMPTY: &str = "allow_empty";
 
@@ -43,7 +43,7 @@ async fn plan(visit: &Visit) -> Result<(Review, Table)> {
     Ok((Review::new(vec![statement], effects), plan))
 }
 
-fn content(visit: &Visit, review: &Review, plan: &Table) -> Markup {
+fn content(visit: &Visit, review: &Review, plan: &Table) -> Html {
     if plan.is_empty() {
         return html! {
             p.verdict.warning {
@@ -69,7 +69,7 @@ fn content(visit: &Visit, review: &Review, plan: &Table) -> Markup {
     review.render(visit, shown, html! { a href="/" { "Back" } }, "Restore lost tablets", loses_rows)
 }
 
-fn cells(row: Row<'_>) -> [Markup; 6] {
+fn cells(row: Row<'_>) -> [Html; 6] {
     let tone = match row.get("Action") {
         "REBUILD" => Tone::Good,
         "RUNNING" => Tone::Busy,

@@ -25,7 +25,7 @@ pub(crate) mod undo;
 use crate::cluster::{Row, Table};
 use crate::console::Visit;
 use coffer_stdx::{Error, Result};
-use maud::Markup;
+use maud::Html;
 
 /// Example statement, shown wherever a repository is needed and there is none.
 const CREATE_REPOSITORY: &str = "CREATE REPOSITORY safe WITH S3 ON LOCATION \"s3://bucket/backups\"\n\
@@ -37,19 +37,19 @@ fn find_repository<'a>(table: &'a Table, name: &str) -> Result<Row<'a>> {
     found.ok_or_else(|| Error::not_found(format!("Repository '{name}' does not exist")))
 }
 
-fn repair_button(visit: &Visit, repository: &str, label: &str, timestamp: &str) -> Markup {
+fn repair_button(visit: &Visit, repository: &str, label: &str, timestamp: &str) -> Html {
     let snapshot = [("repository", repository), ("label", label), ("timestamp", timestamp)];
     crate::layout::button(visit, "/repair", &snapshot, "Repair", label)
 }
 
 /// `subject` tells the button from others on its page.
-fn drill_button(visit: &Visit, repository: &str, label: &str, timestamp: &str, subject: &str) -> Markup {
+fn drill_button(visit: &Visit, repository: &str, label: &str, timestamp: &str, subject: &str) -> Html {
     let drill = [("repository", repository), ("label", label), ("timestamp", timestamp), ("mode", "restore")];
     crate::layout::button(visit, "/verify", &drill, "Start a drill", subject)
 }
 
 /// The database's name, as a link to its timeline in the repository.
-fn timeline_link(repository: &str, database: &str) -> Markup {
+fn timeline_link(repository: &str, database: &str) -> Html {
     let timeline = crate::fields::url("/timeline", &[("database", database), ("repository", repository)]);
     maud::html! { a href=(timeline) aria-label={ "Timeline of " (database) } { (crate::text::wrap(database)) } }
 }

@@ -8,7 +8,7 @@ use crate::{format, text};
 use axum::response::Response;
 use coffer_stdx::Result;
 use coffer_stdx::units::shown_bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A broker's clock is mentioned if it is off by this much.
 const NOTABLE_SKEW_MS: u64 = 60_000;
@@ -17,7 +17,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     Page { section: Section::Nodes, title: "Nodes", refresh: Some(5) }.render(&visit, content(&visit).await)
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     // Only SHOW FRONTENDS works without a leader, which is when this page is needed most.
     let (frontends, backends, brokers) =
         tokio::join!(visit.read("SHOW FRONTENDS"), visit.read("SHOW BACKENDS"), visit.read("SHOW BROKER"));
@@ -33,8 +33,8 @@ fn section<const N: usize>(
     title: &str,
     table: &Result<Table>,
     headings: [&str; N],
-    cells: fn(Row<'_>) -> [Markup; N],
-) -> Markup {
+    cells: fn(Row<'_>) -> [Html; N],
+) -> Html {
     let mut rows: Vec<Row<'_>> = table.iter().flat_map(Table::rows).collect();
     rows.sort_by_key(|row| (is_alive(*row), row.optional("ErrMsg").is_none()));
     html! {
@@ -50,15 +50,15 @@ fn is_alive(row: Row<'_>) -> bool {
 }
 
 /// `content` if the node is alive. The figures of a dead node are stale or zero.
-fn if_alive(row: Row<'_>, content: Markup) -> Markup {
-    if is_alive(row) { content } else { Markup::default() }
+fn if_alive(row: Row<'_>, content: Html) -> Html {
+    if is_alive(row) { content } else { Html::default() }
 }
 
-fn address(row: Row<'_>, port: &str, note: &str) -> Markup {
+fn address(row: Row<'_>, port: &str, note: &str) -> Html {
     html! { strong { (text::wrap(&format!("{}:{}", row.get("Host"), row.get(port)))) } small { (text::wrap(note)) } }
 }
 
-fn state(row: Row<'_>, heartbeat: &str) -> Markup {
+fn state(row: Row<'_>, heartbeat: &str) -> Html {
     let tone = if row.optional("ErrMsg").is_some() { Tone::Warning } else { Tone::Good };
     html! {
         @if is_alive(row) { (layout::badge(tone, "ALIVE")) } @else { (layout::badge(Tone::Bad, "DOWN")) }
@@ -69,7 +69,7 @@ fn state(row: Row<'_>, heartbeat: &str) -> Markup {
     }
 }
 
-fn size(row: Row<'_>, column: &str) -> Markup {
+fn size(row: Row<'_>, column: &str) -> Html {
     html! { span.figure { (format::bytes(shown_bytes(row.get(column)).unwrap_or(0))) } }
 }
 
@@ -77,11 +77,11 @@ fn count(row: Row<'_>, column: &str, noun: &str) -> String {
     format::count(row.get(column).parse().unwrap_or(0), noun)
 }
 
-fn started(row: Row<'_>) -> Markup {
+fn started(row: Row<'_>) -> Html {
     if_alive(row, layout::time(row.optional("LastStartTime"), ""))
 }
 
-fn frontend(row: Row<'_>) -> [Markup; 6] {
+fn frontend(row: Row<'_>) -> [Html; 6] {
     [
         address(row, "EditLogPort", if row.get("Votes") == "Yes" { "votes" } else { "does not vote" }),
         state(row, "LastHeartbeat"),
@@ -95,7 +95,7 @@ fn frontend(row: Row<'_>) -> [Markup; 6] {
     ]
 }
 
-fn backend(row: Row<'_>) -> [Markup; 7] {
+fn backend(row: Row<'_>) -> [Html; 7] {
     let fullest = row.get("MaxDiskUsedPct").trim_end_matches(" %").parse::<f64>().unwrap_or(0.0);
     [
         address(row, "HeartbeatPort", &format!("id {}", row.get("BackendId"))),
@@ -111,7 +111,7 @@ fn backend(row: Row<'_>) -> [Markup; 7] {
     ]
 }
 
-fn broker(row: Row<'_>) -> [Markup; 7] {
+fn broker(row: Row<'_>) -> [Html; 7] {
     let ahead_ms = row.get("ClockAheadMs").parse::<i64>().unwrap_or(0);
     [
         address(row, "Port", row.get("Name")),

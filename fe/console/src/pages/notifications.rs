@@ -5,7 +5,7 @@ use crate::console::Visit;
 use crate::layout::{self, Page, Section, Tone};
 use crate::text;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const EXAMPLE: &str = "CREATE NOTIFICATION ops URL \"https://chat.example.com/hooks/...\";";
 
@@ -14,7 +14,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     Page { section: Section::Notifications, title: "Notifications", refresh: Some(5) }.render(&visit, content)
 }
 
-fn content(visit: &Visit, table: &Table) -> Markup {
+fn content(visit: &Visit, table: &Table) -> Html {
     if table.is_empty() {
         return layout::empty(
             "There is no notification, so nobody hears of a failed backup. Create one with a MySQL client:",
@@ -27,7 +27,7 @@ fn content(visit: &Visit, table: &Table) -> Markup {
     )
 }
 
-fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 5] {
+fn cells(visit: &Visit, row: Row<'_>) -> [Html; 5] {
     let (name, state, delivered) = (row.get("Name"), row.get("State"), row.optional("LastDeliveryTime"));
     [
         html! { strong { (text::wrap(name)) } small { (text::wrap(row.get("Url"))) } },

@@ -5,7 +5,7 @@ use crate::cluster::Row;
 use crate::console::Visit;
 use crate::layout::{self, Tone};
 use crate::{format, text};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The headings of [`answers`].
 pub(super) const QUESTIONS: [&str; 3] = ["Would lose now", "Copy elsewhere", "Restore last worked"];
@@ -20,7 +20,7 @@ pub(super) fn problem_group(row: Row<'_>) -> &str {
 }
 
 /// Empty unless the database has unreadable tablets and a backup.
-pub(super) fn lost_tablets_button(row: Row<'_>) -> Markup {
+pub(super) fn lost_tablets_button(row: Row<'_>) -> Html {
     let (name, repository) = (row.get("DbName"), row.get("Repository"));
     html! {
         @if is_unreadable(row) && !repository.is_empty() {
@@ -48,7 +48,7 @@ pub(super) fn tone(row: Row<'_>) -> Tone {
 }
 
 /// `explained_by` names a database on the same page whose row has the same problems.
-pub(super) fn status(row: Row<'_>, explained_by: Option<&str>) -> Markup {
+pub(super) fn status(row: Row<'_>, explained_by: Option<&str>) -> Html {
     let tone = tone(row);
     html! {
         @if is_unreadable(row) { (layout::badge(tone, "CANNOT BE READ")) " " }
@@ -61,12 +61,12 @@ pub(super) fn status(row: Row<'_>, explained_by: Option<&str>) -> Markup {
     }
 }
 
-pub(super) fn answers(visit: &Visit, row: Row<'_>) -> [Markup; 3] {
+pub(super) fn answers(visit: &Visit, row: Row<'_>) -> [Html; 3] {
     if row.get("Status") == "EMPTY" { Default::default() } else { [loss(row), copy(row), last_restore(visit, row)] }
 }
 
 /// What would be gone if the cluster were lost now.
-fn loss(row: Row<'_>) -> Markup {
+fn loss(row: Row<'_>) -> Html {
     let (repository, label) = (row.get("Repository"), row.get("Snapshot"));
     let is_incomplete = row.get("LeavesRowsOut") != "false";
     html! {
@@ -92,7 +92,7 @@ fn loss(row: Row<'_>) -> Markup {
     }
 }
 
-fn copy(row: Row<'_>) -> Markup {
+fn copy(row: Row<'_>) -> Html {
     html! {
         @match row.optional("CopyStatus") {
             Some("OK") => { strong { "yes" } }
@@ -106,7 +106,7 @@ fn copy(row: Row<'_>) -> Markup {
     }
 }
 
-fn last_restore(visit: &Visit, row: Row<'_>) -> Markup {
+fn last_restore(visit: &Visit, row: Row<'_>) -> Html {
     let [repository, label, timestamp] = ["Repository", "Snapshot", "Timestamp"].map(|column| row.get(column));
     let verification = [("repository", repository), ("label", label), ("timestamp", timestamp), ("mode", "full")];
     html! {

@@ -6,7 +6,7 @@ use crate::layout::{self, Page, Section};
 use crate::{actions, format, sql};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(crate) async fn page(visit: Visit) -> Response {
     render(&visit, None).await
@@ -26,7 +26,7 @@ async fn render(visit: &Visit, error: Option<&Error>) -> Response {
 }
 
 /// Describes the limits in a row of SHOW REPOSITORIES or SHOW BROKER.
-pub(super) fn limits(row: Row<'_>) -> Markup {
+pub(super) fn limits(row: Row<'_>) -> Html {
     let limit = |column: &str| row.number(column).filter(|limit| *limit > 0).map(format::rate);
     let (upload, download) = (limit("MaxUploadBytesPerSecond"), limit("MaxDownloadBytesPerSecond"));
     html! {
@@ -37,7 +37,7 @@ pub(super) fn limits(row: Row<'_>) -> Markup {
     }
 }
 
-async fn content(visit: &Visit, was_refused: bool) -> Result<Markup> {
+async fn content(visit: &Visit, was_refused: bool) -> Result<Html> {
     let name = visit.fields.required("repository")?;
     let table = visit.read("SHOW REPOSITORIES").await?;
     let row = super::find_repository(&table, name)?;

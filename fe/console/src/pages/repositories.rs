@@ -9,7 +9,7 @@ use crate::snapshots::{self, Snapshot};
 use crate::{charts, damage, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeSet;
 
 pub(crate) async fn list(visit: Visit) -> Response {
@@ -17,7 +17,7 @@ pub(crate) async fn list(visit: Visit) -> Response {
     Page { section: Section::Repositories, title: "Repositories", refresh: Some(15) }.render(&visit, content)
 }
 
-fn all(table: &Table) -> Markup {
+fn all(table: &Table) -> Html {
     if table.is_empty() {
         return layout::empty("There is no repository yet. Create one with a MySQL client:", CREATE_REPOSITORY);
     }
@@ -46,14 +46,14 @@ fn all(table: &Table) -> Markup {
     )
 }
 
-fn protection(row: Row<'_>) -> Markup {
+fn protection(row: Row<'_>) -> Html {
     html! {
         div { @if row.optional("Encryption").is_some() { "encrypted" } @else { span.muted { "not encrypted" } } }
         div { @if let Some(lock) = row.optional("ObjectLock") { "Object Lock: " (lock) } @else { span.muted { "no Object Lock" } } }
     }
 }
 
-fn rate_link(name: &str) -> Markup {
+fn rate_link(name: &str) -> Html {
     layout::link_button("/rate", &[("repository", name)], "Limit rate", name)
 }
 
@@ -61,7 +61,7 @@ pub(crate) async fn one(visit: Visit) -> Response {
     let title = format!("Repository {}", visit.fields.get("name"));
     Page { section: Section::Repositories, title: &title, refresh: None }.render_slow(
         &visit,
-        &Markup::default(),
+        &Html::default(),
         content(&visit).await,
     )
 }
@@ -69,7 +69,7 @@ pub(crate) async fn one(visit: Visit) -> Response {
 /// The unreadable entries that the page names. SHOW SNAPSHOT has all.
 const MAX_NOTICES: usize = 10;
 
-async fn content(visit: &Visit) -> Result<Option<Markup>> {
+async fn content(visit: &Visit) -> Result<Option<Html>> {
     let name = visit.fields.required("name")?;
     let repositories = visit.read("SHOW REPOSITORIES").await?;
     let found = find_repository(&repositories, name)?;
@@ -90,7 +90,7 @@ async fn content(visit: &Visit) -> Result<Option<Markup>> {
 }
 
 /// `stored_bytes` is the size of all objects in the repository, if they were listed in time.
-fn contents(visit: &Visit, name: &str, all: &[Snapshot], stored_bytes: Option<u64>) -> Markup {
+fn contents(visit: &Visit, name: &str, all: &[Snapshot], stored_bytes: Option<u64>) -> Html {
     let database = visit.fields.get("database");
     let only_damaged = visit.fields.get("status") == "damaged";
     let databases: BTreeSet<&str> =
@@ -145,7 +145,7 @@ fn contents(visit: &Visit, name: &str, all: &[Snapshot], stored_bytes: Option<u6
     }
 }
 
-fn cells(visit: &Visit, repository: &str, snapshot: &Snapshot) -> [Markup; 7] {
+fn cells(visit: &Visit, repository: &str, snapshot: &Snapshot) -> [Html; 7] {
     [
         html! {
             a href=(snapshot_url(repository, &snapshot.label, &snapshot.timestamp)) { (text::wrap(&snapshot.label)) }

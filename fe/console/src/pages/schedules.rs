@@ -6,7 +6,7 @@ use crate::fields::url;
 use crate::layout::{self, Page, Section, Tone};
 use crate::{format, text};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const EXAMPLE: &str = "CREATE BACKUP SCHEDULE hourly FOR DATABASE shop TO safe EVERY 1 HOUR\n\
                        PROPERTIES (\"keep_last\" = \"24\", \"keep_daily\" = \"14\", \"verify_every\" = \"7 DAY\");";
@@ -16,7 +16,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     Page { section: Section::Schedules, title: "Schedules", refresh: Some(5) }.render(&visit, content)
 }
 
-fn content(visit: &Visit, table: &Table) -> Markup {
+fn content(visit: &Visit, table: &Table) -> Html {
     if table.is_empty() {
         return layout::empty("There is no schedule yet. Create one with a MySQL client:", EXAMPLE);
     }
@@ -26,7 +26,7 @@ fn content(visit: &Visit, table: &Table) -> Markup {
     html! { (layout::table(headings, shown.iter().map(|row| cells(visit, *row)))) (pages) }
 }
 
-fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 6] {
+fn cells(visit: &Visit, row: Row<'_>) -> [Html; 6] {
     let (name, repository, error) = (row.get("Name"), row.get("Repository"), row.optional("LastError"));
     let action =
         |verb: &str, text: &str| layout::button(visit, "/schedules", &[("verb", verb), ("name", name)], text, name);

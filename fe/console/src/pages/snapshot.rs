@@ -9,7 +9,7 @@ use crate::snapshots::State;
 use crate::{damage, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -44,7 +44,7 @@ pub(super) async fn with_error(visit: &Visit, error: Option<&Error>) -> Response
     )
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let table = visit.read(&sql::snapshot(&visit.fields)?).await?;
     let row = table.rows().next().ok_or_else(|| Error::not_found("The snapshot does not exist"))?;
     let repository = visit.fields.get("repository");
@@ -104,7 +104,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
 }
 
 /// The restore form. `lost` names the partitions that cannot be restored, if they are known.
-fn choices(visit: &Visit, row: Row<'_>, details: &Details, lost: Option<&BTreeSet<String>>) -> Markup {
+fn choices(visit: &Visit, row: Row<'_>, details: &Details, lost: Option<&BTreeSet<String>>) -> Html {
     let fields = &visit.fields;
     let is_new = fields.get("csrf").is_empty();
     let selected: HashSet<&str> = fields.all("table").collect();

@@ -9,7 +9,7 @@ use crate::review::Review;
 use crate::{actions, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const ATTACHMENTS: &str = "SHOW PROC '/attachments'";
 /// The limit of `SHOW PROC '/recycle_bin'`.
@@ -19,7 +19,7 @@ pub(crate) async fn page(visit: Visit) -> Response {
     Page { section: Section::Undo, title: "Undo", refresh: None }.render(&visit, content(&visit).await)
 }
 
-async fn content(visit: &Visit) -> Result<Markup> {
+async fn content(visit: &Visit) -> Result<Html> {
     let database = visit.fields.get("database").trim();
     let (bin, attached) = (visit.read(&sql::proc(&["recycle_bin", database])?).await?, visit.read(ATTACHMENTS).await?);
     let databases = visit.read("SHOW DATABASES").await?;
@@ -60,7 +60,7 @@ fn full_name(entry: Row<'_>) -> String {
     }
 }
 
-fn cells(visit: &Visit, entry: Row<'_>, all: &[Row<'_>]) -> [Markup; 4] {
+fn cells(visit: &Visit, entry: Row<'_>, all: &[Row<'_>]) -> [Html; 4] {
     let (name, state) = (full_name(entry), entry.get("State"));
     let is_alike = |other: &&Row<'_>| {
         ["Type", "DbName", "TableName", "DropTime"].iter().all(|column| other.get(column) == entry.get(column))
@@ -93,7 +93,7 @@ fn cells(visit: &Visit, entry: Row<'_>, all: &[Row<'_>]) -> [Markup; 4] {
     ]
 }
 
-fn attachments(visit: &Visit, table: &Table) -> Markup {
+fn attachments(visit: &Visit, table: &Table) -> Html {
     let cells = |row: Row<'_>| {
         let (name, repository, label) = (row.get("DbName"), row.get("Repository"), row.get("Snapshot"));
         [

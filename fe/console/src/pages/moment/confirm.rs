@@ -11,7 +11,7 @@ use crate::sql::moment::{Moment, Place};
 use crate::{actions, format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::HashSet;
 
 /// Each table is one statement, for which the browser waits.
@@ -67,7 +67,7 @@ async fn decide(visit: &Visit) -> Result<Response> {
 }
 
 /// What the plan does not show: what is left out, and what remains to be done.
-fn notes(visit: &Visit, moment: &Moment<'_>, plan: &Table, place: Place) -> Markup {
+fn notes(visit: &Visit, moment: &Moment<'_>, plan: &Table, place: Place) -> Html {
     let chosen: HashSet<&str> = visit.fields.all("table").collect();
     let is_whole = place == Place::NewDatabase || visit.fields.get("before").is_empty();
     let left_out = Vec::from_iter(visit.fields.all(LISTED).filter(|name| is_whole && !chosen.contains(name)));

@@ -11,7 +11,7 @@ use crate::sql::moment::{Moment, Place};
 use crate::{format, review, text};
 use axum::response::Response;
 use coffer_stdx::{Error, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 use source::Source;
 use std::collections::HashSet;
 use tables::{Facts, Known};
@@ -32,16 +32,16 @@ async fn with_error(visit: &Visit, error: Option<&Error>) -> Response {
     let page = Page { section: Section::Overview, title: &title, refresh: None };
     match content(visit).await.transpose() {
         Some(content) => page.render_form(visit, content, error),
-        None => page.render_slow(visit, &Markup::default(), Ok(None)),
+        None => page.render_slow(visit, &Html::default(), Ok(None)),
     }
 }
 
-async fn content(visit: &Visit) -> Result<Option<Markup>> {
+async fn content(visit: &Visit) -> Result<Option<Html>> {
     let moment = Moment::of(&visit.fields)?;
     Ok(Facts::read(visit, &moment).await?.map(|facts| form(visit, &moment, &facts)))
 }
 
-fn form(visit: &Visit, moment: &Moment<'_>, facts: &Facts) -> Markup {
+fn form(visit: &Visit, moment: &Moment<'_>, facts: &Facts) -> Html {
     let (fields, plan, mut tables) = (&visit.fields, &facts.plan, facts.tables(moment));
     let (chosen, source) = (fields.all("table").collect::<HashSet<_>>(), plan.as_deref().ok().and_then(Source::of));
     for name in &chosen {
@@ -120,6 +120,6 @@ fn form(visit: &Visit, moment: &Moment<'_>, facts: &Facts) -> Markup {
     }
 }
 
-fn choice(field: &str, value: &str, is_checked: bool, title: &str, note: Markup) -> Markup {
+fn choice(field: &str, value: &str, is_checked: bool, title: &str, note: Html) -> Html {
     html! { label.check { input type="radio" name=(field) value=(value) checked[is_checked]; span { (title) small { (note) } } } }
 }

@@ -3,7 +3,7 @@
 use crate::cluster::Table;
 use crate::sql::moment::Moment;
 use crate::{format, layout, text};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) struct Source<'a> {
     pub(super) label: &'a str,
@@ -32,14 +32,14 @@ impl<'a> Source<'a> {
             .then(|| format::duration(seconds.max(1)))
     }
 
-    pub(super) fn describe(&self) -> Markup {
+    pub(super) fn describe(&self) -> Html {
         html! {
             "Snapshot " (text::wrap(self.label)) " of " (layout::time(Some(&format::time(self.taken_s())), ""))
             @if let Some(archive) = self.archive { ", with the archived " (archive) }
         }
     }
 
-    pub(super) fn warning(&self, moment: &Moment<'_>) -> Markup {
+    pub(super) fn warning(&self, moment: &Moment<'_>) -> Html {
         html! {
             @if let Some(earlier) = self.earlier(moment) {
                 p.notice.warning { "The repository has only an earlier snapshot. Changes in the " (earlier) " from then to the chosen moment are not included." }

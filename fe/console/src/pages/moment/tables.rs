@@ -8,7 +8,7 @@ use crate::layout::{self, Tone};
 use crate::sql::moment::{Moment, Place};
 use crate::{sql, text};
 use coffer_stdx::{Error, ErrorKind, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -87,7 +87,7 @@ impl Known<'_> {
     }
 
     /// `earlier` says how much older than the moment the backup is.
-    pub(super) fn cells(&self, name: &str, is_checked: bool, earlier: Option<&str>) -> [Markup; 4] {
+    pub(super) fn cells(&self, name: &str, is_checked: bool, earlier: Option<&str>) -> [Html; 4] {
         let number = |column: &str, absent| {
             layout::number(self.history.and_then(|row| row.number(column)), if self.is_view { "view" } else { absent })
         };

@@ -13,7 +13,7 @@ use crate::reads::Read;
 use crate::{format, sql, text};
 use axum::response::Response;
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::HashMap;
 use std::sync::Arc;
 use verdict::Database;
@@ -55,7 +55,7 @@ async fn read_all<const N: usize>(
     Ok(results.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.try_into().ok()))
 }
 
-async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
+async fn content(visit: &Visit, is_large: bool) -> Result<Option<Html>> {
     let unfinished = sql::job_list(&[("activity", UNFINISHED), ("limit", &(MAX_JOBS + 1).to_string())])?;
     let Some([protection, jobs, standbys]) = read_all(visit, [PROTECTION, &unfinished, STANDBYS], is_large).await?
     else {
@@ -101,7 +101,7 @@ async fn content(visit: &Visit, is_large: bool) -> Result<Option<Markup>> {
     }))
 }
 
-fn cells(visit: &Visit, row: Row<'_>, explained_by: Option<&str>) -> [Markup; 6] {
+fn cells(visit: &Visit, row: Row<'_>, explained_by: Option<&str>) -> [Html; 6] {
     let (name, repository) = (row.get("DbName"), row.get("Repository"));
     let (timeline, place) = (url("/timeline", &[("database", name)]), [("database", name), ("repository", repository)]);
     let can_repair = row.get("Status") == "DAMAGED" && row.optional("SnapshotBytes").is_some();
@@ -126,7 +126,7 @@ fn cells(visit: &Visit, row: Row<'_>, explained_by: Option<&str>) -> [Markup; 6]
     ]
 }
 
-fn job_cells(job: Job<'_>) -> [Markup; 3] {
+fn job_cells(job: Job<'_>) -> [Html; 3] {
     [
         job.link(),
         html! { (job.badge()) @if let Some(cause) = job.cause() { div.note { (text::message(cause)) } } },
@@ -134,7 +134,7 @@ fn job_cells(job: Job<'_>) -> [Markup; 3] {
     ]
 }
 
-fn standby_cells(row: Row<'_>) -> [Markup; 4] {
+fn standby_cells(row: Row<'_>) -> [Html; 4] {
     let (name, status) = (row.get("DbName"), row.get("Status"));
     let (tone, note) = match status {
         "CURRENT" => (Tone::Good, ""),

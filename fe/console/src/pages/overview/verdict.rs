@@ -5,7 +5,7 @@ use crate::layout::Tone;
 use crate::pages::protection;
 use crate::{format, text};
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::sync::Arc;
 
 /// The banner describes this many problems, and any that are about missing rows.
@@ -37,7 +37,7 @@ fn page_of(kind: &str) -> Option<&'static str> {
     })
 }
 
-fn problem(row: Row<'_>) -> Markup {
+fn problem(row: Row<'_>) -> Html {
     let (subject, databases) = (text::wrap(row.get("Subject")), Vec::from_iter(row.get("Databases").lines()));
     let steps = Vec::from_iter(row.get("Steps").lines().take(MAX_STEPS)).join("\n");
     html! {
@@ -62,7 +62,7 @@ pub(super) struct Database<'a> {
 }
 
 /// `problems` is the result of `SHOW PROC '/problems'`. Without it the verdict is never "Yes".
-pub(super) fn render(databases: &[Database<'_>], problems: &Result<Arc<Table>>) -> Markup {
+pub(super) fn render(databases: &[Database<'_>], problems: &Result<Arc<Table>>) -> Html {
     let rows = Vec::from_iter(problems.iter().flat_map(|table| table.rows()));
     let tones = Vec::from_iter(rows.iter().copied().map(tone_of).chain(problems.is_err().then_some(Tone::Warning)));
     let shown = MAX_PROBLEMS.max(rows.iter().filter(|row| row.get("RowsMissing") == "true").count());

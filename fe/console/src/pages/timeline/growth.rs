@@ -6,7 +6,7 @@ use crate::console::Visit;
 use crate::points::{Kind, Point};
 use crate::{format, layout, sql};
 use coffer_stdx::Result;
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeSet;
 
 /// Each sample costs a few requests to the repository.
@@ -18,10 +18,10 @@ pub(super) async fn render(
     repository: &str,
     points: &[Point<'_>],
     window: Window,
-) -> Result<Option<Markup>> {
+) -> Result<Option<Html>> {
     let is_whole = |point: &&Point<'_>| point.kind == Kind::Snapshot && point.is_restorable() && !point.is_partial();
     let all: Vec<&Point<'_>> = points.iter().filter(is_whole).collect();
-    let Some(last) = all.len().checked_sub(1) else { return Ok(Some(Markup::default())) };
+    let Some(last) = all.len().checked_sub(1) else { return Ok(Some(Html::default())) };
     let sample = || (0..MAX_SAMPLES).map(|at| all[at * last / (MAX_SAMPLES - 1)]);
     let labels = Vec::from_iter(sample().map(Point::label).collect::<BTreeSet<_>>()).join(",");
     let read = visit.start(&sql::proc(&["repositories", repository, "snapshots", &labels])?)?;
@@ -31,7 +31,7 @@ pub(super) async fn render(
     }))
 }
 
-fn charts(table: &Table, database: &str, window: Window, snapshots: usize) -> Markup {
+fn charts(table: &Table, database: &str, window: Window, snapshots: usize) -> Html {
     let dated = |row| Some((format::parse_timestamp(Row::get(row, "Timestamp"))? * 1_000, row));
     let mut rows: Vec<(i64, Row<'_>)> =
         table.rows().filter(|row| row.get("DbName") == database).filter_map(dated).collect();

@@ -6,14 +6,14 @@ use crate::layout::{self, Tone};
 use crate::pages::snapshot_url;
 use crate::points::{self, Kind, Point};
 use crate::{format, text};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Further statements are folded.
 const OPEN_STATEMENTS: usize = 10;
 /// Maximum tables that are named for a statement, and preselected by its link.
 const MAX_TABLES: usize = 20;
 
-pub(super) fn statements(database: &str, repository: &str, table: &Table, bin: &Table) -> Markup {
+pub(super) fn statements(database: &str, repository: &str, table: &Table, bin: &Table) -> Html {
     let cells = |row: Row<'_>| {
         let tables: Vec<&str> = row.get("Tables").split(',').filter(|name| !name.is_empty()).collect();
         let named = if tables.len() > MAX_TABLES { format::count(tables.len(), "table") } else { tables.join(", ") };
@@ -74,7 +74,7 @@ pub(super) struct Second<'a> {
 
 impl Second<'_> {
     /// What it has of the same snapshot or the same times.
-    fn cell(&self, point: &Point<'_>) -> Markup {
+    fn cell(&self, point: &Point<'_>) -> Html {
         let name = text::wrap(self.repository);
         let Some(points) = self.points else { return html! { span.muted { "unknown" } } };
         let is_counterpart = |other: &&Point<'_>| match (point.kind, other.kind) {
@@ -94,7 +94,7 @@ impl Second<'_> {
     }
 }
 
-pub(super) fn points(visit: &Visit, repository: &str, all: &[Point<'_>], copy: Option<&Second<'_>>) -> Markup {
+pub(super) fn points(visit: &Visit, repository: &str, all: &[Point<'_>], copy: Option<&Second<'_>>) -> Html {
     let (shown, pages) = layout::paged(visit, "/timeline", all);
     let has_namesakes = points::has_namesakes(all);
     let cells = |point: &Point<'_>| {
@@ -113,12 +113,12 @@ pub(super) fn points(visit: &Visit, repository: &str, all: &[Point<'_>], copy: O
     }
 }
 
-fn times(point: &Point<'_>) -> Markup {
+fn times(point: &Point<'_>) -> Html {
     let time = |ms: i64| layout::time(Some(&format::time(ms / 1_000)), "");
     html! { (time(point.start_ms)) @if point.kind != Kind::Snapshot { " to " (time(point.end_ms)) } }
 }
 
-fn kind(repository: &str, point: &Point<'_>, has_namesakes: bool) -> Markup {
+fn kind(repository: &str, point: &Point<'_>, has_namesakes: bool) -> Html {
     html! {
         @match point.kind {
             Kind::Snapshot => { a href=(snapshot_url(repository, point.label(), &format::timestamp(point.start_ms))) { (text::wrap(point.label())) } }
@@ -132,7 +132,7 @@ fn kind(repository: &str, point: &Point<'_>, has_namesakes: bool) -> Markup {
     }
 }
 
-fn state(point: &Point<'_>) -> Markup {
+fn state(point: &Point<'_>) -> Html {
     let tone = match point.state() {
         "RESTORABLE" if point.message().is_empty() => Tone::Good,
         "DAMAGED" => Tone::Bad,
@@ -145,7 +145,7 @@ fn state(point: &Point<'_>) -> Markup {
     }
 }
 
-fn actions(visit: &Visit, repository: &str, point: &Point<'_>) -> Markup {
+fn actions(visit: &Visit, repository: &str, point: &Point<'_>) -> Html {
     let (database, label) = (visit.fields.get("database"), point.label());
     let (time, timestamp) = (format::exact_time(point.end_ms), format::timestamp(point.start_ms));
     let moment = [("database", database), ("repository", repository), ("time", &time), ("snapshot", label)];

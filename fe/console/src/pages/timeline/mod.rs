@@ -14,7 +14,7 @@ use crate::points::{self, Kind, Point};
 use crate::{format, sql, text};
 use axum::response::Response;
 use coffer_stdx::{ErrorKind, Result};
-use maud::{Markup, html};
+use maud::{Html, html};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ const MIN_WINDOW_MS: i64 = 10_000;
 pub(crate) async fn page(visit: Visit) -> Response {
     let title = format!("Timeline of {}", visit.fields.get("database"));
     let page = Page { section: Section::Overview, title: &title, refresh: None };
-    page.render_slow(&visit, &Markup::default(), content(&visit).await)
+    page.render_slow(&visit, &Html::default(), content(&visit).await)
 }
 
 /// What this cluster knows about the database. All is empty if it has none of that name.
@@ -89,7 +89,7 @@ impl Listed<'_> {
     }
 }
 
-async fn content(visit: &Visit) -> Result<Option<Markup>> {
+async fn content(visit: &Visit) -> Result<Option<Html>> {
     let database = visit.fields.required("database")?;
     let repositories = visit.read("SHOW REPOSITORIES").await?;
     let Some(live) = Live::read(visit, database).await? else { return Ok(None) };
@@ -178,7 +178,7 @@ fn window(visit: &Visit, points: &[Point<'_>], copied: &[Point<'_>], statements:
     Window { first_ms: first_ms.min(last_ms - MIN_WINDOW_MS), last_ms }
 }
 
-fn answers(visit: &Visit, row: Row<'_>) -> Markup {
+fn answers(visit: &Visit, row: Row<'_>) -> Html {
     html! {
         dl.card.facts.answers {
             div { dt { "Status" } dd { (protection::status(row, None)) (protection::lost_tablets_button(row)) } }
@@ -189,7 +189,7 @@ fn answers(visit: &Visit, row: Row<'_>) -> Markup {
     }
 }
 
-fn toolbar(visit: &Visit, repositories: &Table, repository: &str) -> Markup {
+fn toolbar(visit: &Visit, repositories: &Table, repository: &str) -> Html {
     let (database, hours) = (visit.fields.get("database"), visit.fields.get("hours"));
     html! {
         div.toolbar.spaced {
@@ -208,7 +208,7 @@ fn toolbar(visit: &Visit, repositories: &Table, repository: &str) -> Markup {
     }
 }
 
-fn moment_form(database: &str, repository: &str, window: Window) -> Markup {
+fn moment_form(database: &str, repository: &str, window: Window) -> Html {
     html! {
         form.toolbar.moment method="get" action="/moment" {
             input type="hidden" name="database" value=(database);
