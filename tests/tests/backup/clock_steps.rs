@@ -116,3 +116,30 @@ async fn another_cluster_learns_of_a_small_step_back_after_the_only_database_was
     assert!(plan.iter().any(is_doubt), "{plan:?}");
     check_restore_warns(&db, &other, &moment).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_reports_a_lag_until_its_marker_is_stored() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    db.start_archive("1 SECOND").await?;
+    let obstacle = db.root().join("archive/misdated/lags");
+    std::fs::create_dir(db.root().join("archive/misdated"))?;
+    std::fs::write(&obstacle, "")?;
+    clock.lead_by(&site, 50).await?;
+    db.load("t", 1).await?;
+    clock.lead_by(&site, 0).await?;
+    for is_blocked in [true, false] {
+        eventually("health says whether the marker is stored", TIMEOUT, || async {
+            let health = db.sql().table("SHOW PROC '/protection'").await?.concat().concat();
+            ensure!(health.contains("clock went back") == is_blocked, "{health}");
+            Ok(())
+        })
+        .await?;
+        if is_blocked {
+            std::fs::remove_file(&obstacle)?;
+        }
+    }
+    assert!(!db.files("archive/misdated/lags").is_empty());
+    Ok(())
+}

@@ -2,10 +2,12 @@
 
 use crate::context::Context;
 use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::RepositoryId;
 use coffer_stdx::Result;
+use coffer_stdx::retry::Policy;
 use futures::FutureExt;
 use std::time::Duration;
 
@@ -42,6 +44,22 @@ impl Duty for LagMarkers {
             context.meta.view(|state| (state.cluster_id.clone(), state.history.clock().lags().to_vec()));
         let repository = context.repository(id)?;
         let storing = async { context.open(&repository).await?.store_lags(&cluster_id, &lags).await };
-        within("the repository", storing.boxed()).await
+        let stored = within("the repository", storing.boxed()).await;
+        context.state_of(id).set_lag_error(stored.as_ref().err().map(|error| error.message().to_owned()));
+        stored
     }
+
+    /// Until it succeeds, health reports a problem.
+    fn backoff(_: &Key) -> Policy {
+        Policy { attempts: u32::MAX, first_ms: 1_000, max_ms: 10_000 }
+    }
+}
+
+/// What health says about a repository whose markers could not be stored.
+pub(crate) fn fault(context: &Context, state: &State, repository: &Repository) -> Option<String> {
+    let is_due = !repository.read_only && !state.history.clock().lags().is_empty();
+    let error = context.state_of(repository.id).lag_error().filter(|_| is_due)?;
+    Some(format!(
+        "cannot record that the leader's clock went back, so other clusters may restore the wrong time: {error}"
+    ))
 }

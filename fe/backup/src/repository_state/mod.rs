@@ -36,6 +36,8 @@ pub(crate) struct RepositoryState {
     expiring: Mutex<Vec<Weak<str>>>,
     /// When the end of each database's archive was last checked.
     audited: Mutex<BTreeMap<DbId, Instant>>,
+    /// Why the last attempt to store the lags of the clock failed.
+    lag_error: Mutex<Option<String>>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
@@ -75,6 +77,7 @@ impl Default for RepositoryState {
             prunes,
             expiring,
             audited: Mutex::default(),
+            lag_error: Mutex::default(),
             windows: windows::Cache::default(),
             unindexed,
             manifest_readers: Semaphore::new(MANIFEST_READERS),
@@ -126,6 +129,14 @@ impl RepositoryState {
 
     pub(crate) fn audit_age(&self, db: DbId) -> Option<Duration> {
         lock(&self.audited).get(&db).map(Instant::elapsed)
+    }
+
+    pub(crate) fn set_lag_error(&self, error: Option<String>) {
+        *lock(&self.lag_error) = error;
+    }
+
+    pub(crate) fn lag_error(&self) -> Option<String> {
+        lock(&self.lag_error).clone()
     }
 
     /// The progress of the oldest running prune.

@@ -8,6 +8,8 @@ use super::problems::outages::Outages;
 use super::problems::{self, Problem};
 use super::unreadable::Scans;
 use crate::context::Context;
+use crate::repository::lags;
+use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::state::State;
@@ -206,8 +208,11 @@ impl Monitor {
         let current = context.meta.view(State::clone);
         let existing = Vec::from_iter(databases.iter().filter_map(|database| current.databases.get(&database.id)));
         self.scan(context, &current, &existing, max_age).await;
-        let fault = |id: &RepositoryId| Some((*id, context.backends.repository_fault(*id)?.message));
-        let faults: BTreeMap<RepositoryId, String> = state.repositories.keys().filter_map(fault).collect();
+        let fault = |repository: &Repository| {
+            let checked = context.backends.repository_fault(repository.id).map(|fault| fault.message);
+            Some((repository.id, checked.or_else(|| lags::fault(context, state, repository))?))
+        };
+        let faults: BTreeMap<RepositoryId, String> = state.repositories.values().filter_map(fault).collect();
         let assess = |database: &Database| {
             // A lookup from before the first backup says nothing about that backup.
             let is_relevant = |lookup: &&Lookup| lookup.newest.is_some() || lookup.inputs == inputs(state, database);

@@ -134,7 +134,7 @@ impl<D: Duty> Scheduled for Running<D> {
     fn ended(&mut self, id: Id, outcome: &Result<()>, elapsed_ms: u64) {
         let Some((key, _)) = self.tasks.remove(&id) else { return };
         if let Err(error) = outcome {
-            let duty = std::any::type_name::<D>().rsplit("::").next();
+            let duty = std::any::type_name::<D>().trim_end_matches('>').rsplit("::").next();
             match error.kind() {
                 ErrorKind::Conflict | ErrorKind::NotLeader => {
                     tracing::debug!(duty, task = ?key, %error, "a task must wait")
