@@ -1,5 +1,6 @@
 //! Restores by time after the cluster's clock has stepped.
 
+use crate::every_day::cofferctl;
 use crate::incremental_support::{Database, Site, TIMEOUT};
 use crate::undo_support::Moment;
 use anyhow::{Context, Result, ensure};
@@ -118,7 +119,7 @@ async fn another_cluster_learns_of_a_small_step_back_after_the_only_database_was
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn health_reports_a_lag_until_its_marker_is_stored() -> Outcome {
+async fn a_marker_that_cannot_be_stored_is_reported_also_without_a_schedule_or_a_database() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
     let mut db = site.database("d").await?;
     db.load("t", 1).await?;
@@ -129,16 +130,26 @@ async fn health_reports_a_lag_until_its_marker_is_stored() -> Outcome {
     clock.lead_by(&site, 50).await?;
     db.load("t", 1).await?;
     clock.lead_by(&site, 0).await?;
-    for is_blocked in [true, false] {
-        eventually("health says whether the marker is stored", TIMEOUT, || async {
-            let health = db.sql().table("SHOW PROC '/protection'").await?.concat().concat();
-            ensure!(health.contains("clock went back") == is_blocked, "{health}");
+    let reports = async |show: &str, is_expected: bool| {
+        eventually(show, TIMEOUT, || async {
+            let text = site.cluster.sql().table(show).await?.concat().concat();
+            ensure!(text.contains("clock went back") == is_expected, "{text}");
             Ok(())
         })
-        .await?;
-        if is_blocked {
-            std::fs::remove_file(&obstacle)?;
-        }
+        .await
+    };
+    reports("SHOW PROC '/protection'", true).await?;
+    db.run("DROP BACKUP SCHEDULE d").await?;
+    db.run("DROP DATABASE d").await?;
+    for show in ["SHOW PROC '/problems'", "SHOW REPOSITORIES"] {
+        reports(show, true).await?;
+    }
+    let (code, text) = cofferctl(&site.cluster, "status").await?;
+    assert!(code == Some(1) && text.contains("PROBLEM repository d"), "{text}");
+
+    std::fs::remove_file(&obstacle)?;
+    for show in ["SHOW PROC '/problems'", "SHOW REPOSITORIES"] {
+        reports(show, false).await?;
     }
     assert!(!db.files("archive/misdated/lags").is_empty());
     Ok(())

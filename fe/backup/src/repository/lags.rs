@@ -6,8 +6,9 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::RepositoryId;
-use coffer_stdx::Result;
 use coffer_stdx::retry::Policy;
+use coffer_stdx::time::Lag;
+use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::time::Duration;
 
@@ -26,16 +27,8 @@ impl Duty for LagMarkers {
     type Key = Key;
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Key>) {
-        let lags = state.history.clock().lags().iter();
-        let lags = Vec::from_iter(
-            lags.map(|lag| [lag.start_ms, lag.end_ms, lag.late_ms, lag.early_ms].map(|ms| ms / PRECISION_MS)),
-        );
-        for repository in state.repositories.values().filter(|one| !one.read_only && !lags.is_empty()) {
-            let key = (repository.id, lags.clone());
-            if plan.has_waited(&key, REPAIR_INTERVAL) && plan.running().all(|(other, _)| *other != repository.id) {
-                plan.start(key);
-            }
-        }
+        let writable = state.repositories.values().filter(|one| !one.read_only);
+        start_due(state.history.clock().lags(), writable.map(|one| one.id), plan);
     }
 
     async fn run(self, (id, _): Key, _: u64) -> Result<()> {
@@ -45,21 +38,50 @@ impl Duty for LagMarkers {
         let repository = context.repository(id)?;
         let storing = async { context.open(&repository).await?.store_lags(&cluster_id, &lags).await };
         let stored = within("the repository", storing.boxed()).await;
-        context.state_of(id).set_lag_error(stored.as_ref().err().map(|error| error.message().to_owned()));
+        context.state_of(id).set_lag_error(stored.clone().err());
         stored
     }
 
-    /// Until it succeeds, health reports a problem.
+    /// The delays are short, because the repository counts as a problem until an attempt succeeds.
     fn backoff(_: &Key) -> Policy {
         Policy { attempts: u32::MAX, first_ms: 1_000, max_ms: 10_000 }
     }
 }
 
-/// What health says about a repository whose markers could not be stored.
-pub(crate) fn fault(context: &Context, state: &State, repository: &Repository) -> Option<String> {
+fn start_due(lags: &[Lag], repositories: impl Iterator<Item = RepositoryId>, plan: &mut Plan<'_, Key>) {
+    let round = |lag: &Lag| [lag.start_ms, lag.end_ms, lag.late_ms, lag.early_ms].map(|ms| ms / PRECISION_MS);
+    for id in repositories.filter(|_| !lags.is_empty()) {
+        let key = (id, lags.iter().map(round).collect());
+        if plan.has_waited(&key, REPAIR_INTERVAL) && plan.running().all(|(other, _)| *other != id) {
+            plan.start(key);
+        }
+    }
+}
+
+/// Why the repository may lack the markers for the lags of this cluster's clock. Unlike a failed check, that stalls no job.
+pub fn marker_error(context: &Context, state: &State, repository: &Repository) -> Option<Error> {
     let is_due = !repository.read_only && !state.history.clock().lags().is_empty();
     let error = context.state_of(repository.id).lag_error().filter(|_| is_due)?;
-    Some(format!(
-        "cannot record that the leader's clock went back, so other clusters may restore the wrong time: {error}"
-    ))
+    let text = "cannot record that the leader's clock went back, so other clusters may restore the wrong time";
+    Some(Error::new(error.kind(), format!("{text}: {}", error.message())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_raft::duty::Agenda;
+
+    #[test]
+    fn markers_are_stored_for_each_new_lag_and_then_hourly_but_not_for_each_commit() {
+        let mut agenda = Agenda::default();
+        let is_started = |minute: &u64| {
+            let lags = [Lag::late(0, 100_000 + minute, 100_000), Lag::early(0, 8_000, 8_000)];
+            let known = &lags[..[5, 10].iter().filter(|from| minute >= *from).count()];
+            let decision =
+                agenda.plan(0, minute * 60_000, |plan| start_due(known, [RepositoryId(1)].into_iter(), plan));
+            decision.start.iter().for_each(|key| agenda.ended(key, None, minute * 60_000));
+            !decision.start.is_empty()
+        };
+        assert_eq!(Vec::from_iter((0..150).filter(is_started)), [5, 10, 70, 130]);
+    }
 }

@@ -10,7 +10,7 @@ pub(crate) mod flush;
 mod folder;
 pub mod hold;
 pub(crate) mod index;
-pub(crate) mod lags;
+pub mod lags;
 pub(crate) mod overlap;
 pub mod points;
 pub mod properties;

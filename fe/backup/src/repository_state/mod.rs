@@ -7,6 +7,7 @@ use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::{PruneProgress, SummaryCache};
+use coffer_stdx::Error;
 use foreign_bases::ForeignBases;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -37,7 +38,7 @@ pub(crate) struct RepositoryState {
     /// When the end of each database's archive was last checked.
     audited: Mutex<BTreeMap<DbId, Instant>>,
     /// Why the last attempt to store the lags of the clock failed.
-    lag_error: Mutex<Option<String>>,
+    lag_error: Mutex<Option<Error>>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
@@ -131,11 +132,11 @@ impl RepositoryState {
         lock(&self.audited).get(&db).map(Instant::elapsed)
     }
 
-    pub(crate) fn set_lag_error(&self, error: Option<String>) {
+    pub(crate) fn set_lag_error(&self, error: Option<Error>) {
         *lock(&self.lag_error) = error;
     }
 
-    pub(crate) fn lag_error(&self) -> Option<String> {
+    pub(crate) fn lag_error(&self) -> Option<Error> {
         lock(&self.lag_error).clone()
     }
 

@@ -4,12 +4,10 @@ use super::backups;
 use super::coverage::{self, Candidate, Health, Newest, Observed};
 use super::global::Place;
 use super::newest::{Caller, DamagedSnapshots, Records, find_newest_of, look_up_all, lost_globals};
-use super::problems::outages::Outages;
+use super::problems::outages::{Outages, repository_errors};
 use super::problems::{self, Problem};
 use super::unreadable::Scans;
 use crate::context::Context;
-use crate::repository::lags;
-use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::state::State;
@@ -208,11 +206,7 @@ impl Monitor {
         let current = context.meta.view(State::clone);
         let existing = Vec::from_iter(databases.iter().filter_map(|database| current.databases.get(&database.id)));
         self.scan(context, &current, &existing, max_age).await;
-        let fault = |repository: &Repository| {
-            let checked = context.backends.repository_fault(repository.id).map(|fault| fault.message);
-            Some((repository.id, checked.or_else(|| lags::fault(context, state, repository))?))
-        };
-        let faults: BTreeMap<RepositoryId, String> = state.repositories.values().filter_map(fault).collect();
+        let faults = repository_errors(context, state).map(|(id, error)| (id, error.message().to_owned())).collect();
         let assess = |database: &Database| {
             // A lookup from before the first backup says nothing about that backup.
             let is_relevant = |lookup: &&Lookup| lookup.newest.is_some() || lookup.inputs == inputs(state, database);

@@ -5,6 +5,7 @@ use crate::exec::context::Context;
 use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
 use coffer_fe_backup::repository::hide_master_key;
+use coffer_fe_backup::repository::lags::marker_error;
 use coffer_fe_backup::repository::properties::{REMOTE_NAME, limit_properties};
 use coffer_fe_backup::repository::removal::prune_progress;
 use coffer_fe_cluster::protection::{CIPHER, LOCK_RETENTION, object_lock};
@@ -42,7 +43,8 @@ pub fn show(context: &Context) -> Answer {
                 Ok(_) => context
                     .backends
                     .repository_fault(repository.id)
-                    .map(|fault| format!("{}: {}", text::time(fault.at_ms), fault.message)),
+                    .map(|fault| format!("{}: {}", text::time(fault.at_ms), fault.message))
+                    .or_else(|| Some(marker_error(&backup, state, repository)?.message().to_owned())),
             };
             let adopted = state.extensions().locks.get(&repository.id).and_then(|lock| lock.adopted);
             set.rows.push(row(repository, adopted, fault, prune_progress(&backup, repository.id)));

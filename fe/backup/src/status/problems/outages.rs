@@ -1,6 +1,7 @@
 //! What the leader has observed outside the metadata: nodes that are down, bad disks, and repositories that fail or have damage.
 
 use crate::context::Context;
+use crate::repository::lags::marker_error;
 use crate::status::newest::DamagedSnapshots;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::size;
@@ -23,7 +24,7 @@ pub(in crate::status) struct Outages {
     pub(super) full_disks: Vec<NodeFault>,
     /// By the name of their group.
     pub(super) down_brokers: BTreeMap<String, Vec<NodeFault>>,
-    /// The repositories that failed their last check.
+    /// See [`repository_errors`].
     pub(super) repositories: BTreeMap<RepositoryId, Error>,
     pub(super) damaged: DamagedSnapshots,
 }
@@ -61,9 +62,18 @@ impl Outages {
                 }
             }
         }
-        found
-            .repositories
-            .extend(state.repositories.keys().filter_map(|id| Some((*id, backends.repository_error(*id)?))));
+        found.repositories.extend(repository_errors(context, state));
         found
     }
+}
+
+/// The repositories that failed their last check, or could not store the markers for the lags of the clock.
+pub(in crate::status) fn repository_errors(
+    context: &Context,
+    state: &State,
+) -> impl Iterator<Item = (RepositoryId, Error)> {
+    state.repositories.values().filter_map(|one| {
+        let checked = context.backends.repository_error(one.id);
+        Some((one.id, checked.or_else(|| marker_error(context, state, one))?))
+    })
 }
