@@ -55,7 +55,7 @@ HEADLINES = {
         {"from the last restored commit to the loss": "{}"},
     ),
     "fleet-site-b": Headline(
-        "Recovery of 1,000 tiny databases with 30 days of snapshots, 50 of them with thinned archives, on simulated S3 with 30 ms per request",
+        "Recovery of 1,000 tiny databases with 30 days of snapshots, 50 of them with archives (one generated in full), on simulated S3 with 30 ms per request",
         {"restore-all from safe, time": "{}"},
     ),
     "protection": Headline(

@@ -121,6 +121,7 @@ def highest_cpu(measured: Data) -> Comparison:
 def statements(measured: Data) -> list[str]:
     synced, unsynced = lowest_rate(measured, SYNCED), lowest_rate(measured, UNSYNCED)
     cpu = highest_cpu(measured)
+    unsynced_job, cpu_job = ("It" if job == before else job for before, job in ((synced.job, unsynced.job), (unsynced.job, cpu.job)))
     ours, theirs = (figure(measured, "one-percent", f"{who}, added to the repository") for who in ("incremental BACKUP", "restic"))
     share = float(figure(measured, "one-percent", "bytes, % of a full backup"))
     loads, queries = (figure(measured, "users", f"p99 of {what}, during / without") for what in ("loads", "queries"))
@@ -131,15 +132,15 @@ def statements(measured: Data) -> list[str]:
         f"The incremental backup stored {ours}, which is {share:.1f}% of a full one; restic stored {theirs}.",
         (
             f"**The least favourable ratios:** {synced.job} ran at {synced.ratio:.2f} times the rate of `{synced.tool}`. "
-            f"{unsynced.job} ran at {unsynced.ratio:.2f} times the rate of `{unsynced.tool}` without a sync. "
-            f"{cpu.job} took {cpu.ratio:.1f} times the CPU time of `{cpu.tool}`."
+            f"{unsynced_job} ran at {unsynced.ratio:.2f} times the rate of `{unsynced.tool}` without a sync. "
+            f"{cpu_job} took {cpu.ratio:.1f} times the CPU time of `{cpu.tool}`."
         ),
         f"During a full BACKUP, the 99th percentile of small loads took {loads} times as long, and that of queries {queries} times.",
         f"Commits lost with the whole cluster (RPO), with continuous backup every 10 s: {loss}.",
         f"Moving 100 databases with 30 days of history to another cluster paused writes for {pause}.",
         (
             f"An empty cluster recovered 1,000 tiny databases with 30 days of snapshots in {recovery}, from simulated S3 with "
-            "30 ms per request. Of the 50 that had archived commits, only one had all its records."
+            "30 ms per request. Fifty also had archives, of which the benchmark generated one in full and the others with one record per segment."
         ),
     ]
 
