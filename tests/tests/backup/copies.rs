@@ -94,6 +94,27 @@ async fn damage_is_not_copied_and_repair_takes_blobs_from_the_copy() -> Outcome 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_old_scheduled_copy_is_restored_by_time_beside_a_manual_backup() -> Outcome {
+    let site = Site::small().await?;
+    let mut db = site.database("d").await?;
+    create_second(&db, "LOCAL", "").await?;
+    db.load("t", 1).await?;
+    db.run("BACKUP SNAPSHOT d.manual TO b PROPERTIES ('wait' = 'true')").await?;
+    db.load("t", 1).await?;
+    db.run("CREATE BACKUP SCHEDULE d FOR DATABASE d TO d EVERY 1 DAY PROPERTIES ('keep_last' = '20', 'copy_to' = 'b')")
+        .await?;
+    db.run_schedule().await?;
+    let moment = db.moment().await?;
+    db.load("t", 1).await?;
+    // The cluster remembers eight backups per repository, and ten jobs.
+    for _ in 0..11 {
+        db.run_schedule().await?;
+    }
+    db.repository = "b".to_owned();
+    db.check_moments(&site, &[moment]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_schedule_keeps_its_copy_current_under_its_own_retention() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;

@@ -146,8 +146,17 @@ fn check_identity(
 /// Checks for snapshots in `own` (those with this cluster's id) that the backup history lacks. A copy of this cluster
 /// may have taken them, or they may predate a metadata recovery. Fails if that makes the choice ambiguous.
 fn check_recorded(state: &State, own: &[&RecoveryPoint], wanted: Wanted<'_>) -> Result<Option<String>> {
+    // A copy is in the history of the repository that it came from, but only for a few runs.
+    let is_own_copy = |one: &RecoveryPoint| {
+        let copies = state.extensions().schedule_copies.values();
+        let mut here = copies.filter(|copies| copies.target == wanted.repository.name);
+        one.schedule
+            .as_ref()
+            .is_some_and(|tag| here.any(|copies| copies.ledger.has(one.snapshot.label(), tag.sequence)))
+    };
     let is_unrecorded = |one: &&&RecoveryPoint| {
         state.lacks_backup(wanted.repository, DbId(one.database_id), one.snapshot.label(), one.snapshot.timestamp())
+            && !is_own_copy(one)
     };
     let Some(unrecorded) = own.iter().find(is_unrecorded) else { return Ok(None) };
     let (is_newest, is_lost) =
@@ -160,7 +169,8 @@ fn check_recorded(state: &State, own: &[&RecoveryPoint], wanted: Wanted<'_>) -> 
     }
     match own.iter().find(|one| !is_unrecorded(one)) {
         Some(recorded) if is_newest && !is_lost => {
-            let why = "this cluster has no record of the newest one, so a copy of it took that, or its disks were rolled back";
+            let why = "this cluster has no record of the newest one, so a copy of the cluster took it, the disks were rolled back, \
+                       or it was copied from another repository by hand";
             Err(ambiguous(state, wanted, why, &[unrecorded, recorded]))
         }
         Some(_) | None => Ok(None),
