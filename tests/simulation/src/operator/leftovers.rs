@@ -11,9 +11,18 @@ use anyhow::{Result, bail, ensure};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// What an emptied repository keeps. Health records replace one another, and the log and the index have limits.
-const KEPT: [&str; 8] =
-    [".log/", ".index/", ".verified/", "/__probe_locks", "/__repo_info", "/__probe_copies", "/keys/", "/verification/"];
+/// What an emptied repository keeps. Health records replace one another, and the log, the index and a clock's lags have limits.
+const KEPT: [&str; 9] = [
+    ".log/",
+    ".index/",
+    ".verified/",
+    "/__probe_locks",
+    "/__repo_info",
+    "/__probe_copies",
+    "/keys/",
+    "/verification/",
+    "/misdated/lags/",
+];
 /// Room for the catalog and the bounded lists of ended jobs. A leak of 300 bytes a day exceeds it within a year.
 const MAX_METADATA_BYTES: u64 = 150_000;
 /// The folders of a backend's data directory, but for `set_aside`, which only an operator may empty.
