@@ -146,6 +146,8 @@ pub enum Reason {
     Throttled,
     /// A storage has no property of the name that the message quotes.
     UnknownProperty,
+    /// S3 Object Lock protects a version of the object that was to be deleted.
+    ObjectLocked,
 }
 
 impl Reason {
@@ -164,6 +166,7 @@ impl Reason {
         Reason::TransferStalled,
         Reason::Throttled,
         Reason::UnknownProperty,
+        Reason::ObjectLocked,
     ];
 
     /// The stable code used on the wire.
@@ -182,6 +185,7 @@ impl Reason {
             Reason::TransferStalled => "TRANSFER_STALLED",
             Reason::Throttled => "THROTTLED",
             Reason::UnknownProperty => "UNKNOWN_PROPERTY",
+            Reason::ObjectLocked => "OBJECT_LOCKED",
         }
     }
 

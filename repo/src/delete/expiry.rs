@@ -4,7 +4,7 @@
 //! the info. The snapshots share the listings of each check, so one costs little more than its marker.
 
 use crate::delete::collector::Collector;
-use crate::delete::removal::{InUse, Target, marker_for};
+use crate::delete::removal::{InUse, Target, is_locked, marker_for};
 use crate::format::layout::PackPrefix;
 use crate::format::layout::SnapshotId;
 use crate::protect::lease::Remover;
@@ -137,8 +137,8 @@ impl Repository {
         // The infos go first, to follow their check closely.
         let deleted = self.delete_targets(batch.targets()).await;
         self.delete_all(refused.into_iter().map(|one| one.marker_path).collect()).await?;
-        batch.settle(deleted?);
-        Ok(())
+        let locked = batch.settle(deleted?).into_iter().filter(|one| is_locked(&batch.outcomes[one.at]));
+        self.delete_all(locked.map(|one| one.marker_path).collect()).await
     }
 
     async fn delete_targets(&self, targets: Vec<&Target>) -> Result<Vec<Result<()>>> {

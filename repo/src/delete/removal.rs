@@ -21,7 +21,7 @@ use crate::read::ownership::{self, Owned, Owner, Surveyed};
 use crate::repository::Repository;
 use crate::repository::objects::if_present;
 use crate::verdict::{DamageKind, Folder};
-use coffer_stdx::error::Context;
+use coffer_stdx::error::{Context, Reason};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes, read_all};
 use std::collections::BTreeSet;
@@ -170,7 +170,11 @@ impl Repository {
             self.delete(marker_path, false).await?;
             return Err(refusal);
         }
-        self.delete_infos(snapshot, owned).await
+        let deleted = self.delete_infos(snapshot, owned).await;
+        if is_locked(&deleted) {
+            self.delete(marker_path, false).await?;
+        }
+        deleted
     }
 
     /// Deletes the snapshot's `__info_` object, and puts it back unless there is certainly no hold afterwards. A job that
@@ -282,6 +286,12 @@ pub(super) struct Target {
     /// The paths of its `__info_` objects.
     pub(super) infos: Vec<String>,
     jobs: BTreeSet<PackPrefix>,
+}
+
+/// Whether an info has stayed because of a lock. The check before sees only its current version, which has no lock if a
+/// deposed leader's write arrived late.
+pub(super) fn is_locked(deleted: &Result<()>) -> bool {
+    deleted.as_ref().is_err_and(|error| error.reason() == Some(Reason::ObjectLocked))
 }
 
 fn held_error(id: &SnapshotId) -> Error {

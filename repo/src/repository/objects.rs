@@ -6,6 +6,7 @@ use crate::format::stray::is_litter;
 use crate::repository::Repository;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::MAX_BATCH_PATHS;
 use coffer_store::{Entry, ObjectInfo, read_all};
@@ -150,9 +151,8 @@ impl Repository {
         if object.is_some_and(|object| object.kind != ObjectKind::Drop && !object.is_guard())
             || self.layout.parse_pack(&path).is_some()
         {
-            return Err(Error::conflict(format!(
-                "'{path}' is locked by S3 Object Lock: try again after the lock expires"
-            )));
+            let text = format!("'{path}' is locked by S3 Object Lock: try again after the lock expires");
+            return Err(Error::conflict(text).with_reason(Reason::ObjectLocked));
         }
         // Leases and similar objects must disappear even if the bucket's default retention has locked them.
         self.store.delete(&path, false).await.context(doing)

@@ -40,6 +40,8 @@ pub(super) struct Settings {
     pub(super) hides_locks: bool,
     /// Objects with this in their path cannot be locked.
     pub(super) refused: Option<&'static str>,
+    /// Objects with this in their path have an older version that is locked.
+    pub(super) locked_before: Option<&'static str>,
 }
 
 impl Bucket {
@@ -155,7 +157,9 @@ impl Store for Bucket {
     }
 
     async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
-        if self.locks.lock().unwrap().get(path).is_some_and(|lock| lock.until_ms > now_ms()) {
+        if self.locks.lock().unwrap().get(path).is_some_and(|lock| lock.until_ms > now_ms())
+            || self.settings.lock().unwrap().locked_before.is_some_and(|part| path.contains(part))
+        {
             return Ok(1);
         }
         self.delete(path, recursive).await.map(|()| 0)

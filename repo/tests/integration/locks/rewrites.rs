@@ -3,12 +3,14 @@
 use super::bucket::{Bucket, HOUR_MS};
 use crate::verify::copies::copy;
 use crate::verify::fixture::{Fixture, Replica, everything, run_job, store_of};
-use coffer_repo::{Credential, ObjectLock, Repository};
+use coffer_repo::{Credential, ObjectLock, Remover, Repository, SnapshotId};
 use coffer_stdx::Error;
+use coffer_stdx::error::Reason;
 use coffer_store::faulty::Faulty;
 use coffer_store::lock::LockMode::Governance;
 use coffer_store::lock::Retention;
 use coffer_store::{PutOptions, Store, from_bytes};
+use futures::TryStreamExt;
 use std::sync::Arc;
 
 /// A locked copy of a repository.
@@ -244,4 +246,20 @@ async fn a_shorter_period_does_not_shorten_the_lock_of_what_was_lost() {
         worm.copy_or_verify(&source, false).await;
         assert!(lost.iter().all(|(path, until_ms)| worm.locked_until(path) >= *until_ms), "{parts:?}");
     }
+}
+
+#[tokio::test]
+async fn a_drop_that_meets_an_older_locked_version_of_the_info_leaves_nothing_behind() {
+    let (fixture, source) = source().await;
+    let Worm { target, bucket } = Worm::of(&source, None).await;
+    bucket.lift("/__ss_s0/__info_");
+    bucket.settings.lock().unwrap().locked_before = Some("/__ss_s0/__info_");
+    let entry = target.snapshots_of("s0").await.unwrap().remove(0);
+    let (id, remover) = (SnapshotId::new(&entry.label, &entry.timestamp).unwrap(), Remover::default());
+    let expired = target.expire_snapshot(&id, &remover, &|| Ok(())).await;
+    let dropped = target.drop_snapshot(&id, &remover, &|| Ok(())).await.map(drop);
+    assert_eq!([expired, dropped].map(|outcome| outcome.unwrap_err().reason()), [Some(Reason::ObjectLocked); 2]);
+    let objects: Vec<_> = bucket.list("").await.unwrap().try_collect().await.unwrap();
+    assert!(bucket.writes("/__drop_") == 2 && objects.iter().all(|one| !one.path.contains("/__drop_")), "{objects:?}");
+    assert!(fixture.unrestorable(&target).await.is_empty());
 }

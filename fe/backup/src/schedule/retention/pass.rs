@@ -17,6 +17,7 @@ use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
 use coffer_repo::Repository;
+use coffer_stdx::error::Reason;
 use coffer_stdx::time::now_ms;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
@@ -149,6 +150,10 @@ async fn expire(
     for (id, outcome) in ids.iter().zip(outcomes) {
         match outcome.map_err(numbered) {
             Ok(()) => tracing::info!(schedule = %schedule.spec.name, snapshot = %id, "snapshot expired"),
+            // The lock may last for weeks, so this waits for the next pass instead of repeating this one.
+            Err(error) if error.reason() == Some(Reason::ObjectLocked) => {
+                tracing::info!(schedule = %schedule.spec.name, snapshot = %id, %error, "snapshot stays");
+            }
             Err(error) if error.kind().is_transient() => outage = Some(error),
             Err(error) => report.add(&error),
         }
