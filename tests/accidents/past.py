@@ -135,7 +135,7 @@ def check_restore_among(world: World, listed: list[Point], at_ms: int | None, na
 
     newest = points.best([one for one in listed if not one.is_range], until_ms)
     is_ambiguous = not named and newest and newest.snapshot.label not in model.state.own
-    if is_ambiguous and "a copy of it took" in (outcome.error or ""):
+    if is_ambiguous and "has no record of the newest one" in (outcome.error or ""):
         # The refused statement has archived the pending changes, so the best point may be another one now.
         listed = points.check_listings(world)
         check_restore_among(world, listed, at_ms, points.best(listed, until_ms))
