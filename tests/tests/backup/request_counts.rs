@@ -13,6 +13,9 @@ const SLACK: u64 = 12;
 /// Timing also decides how many jobs copy a run's snapshots. Each further one may make this many requests, and so may its
 /// retention pass.
 const PER_COPY_JOB: u64 = 90;
+/// A statement hands the manifests that it has read to at most four waiting restores. So timing decides whether four of eight
+/// open the repository and read theirs again, which never happens to two.
+const REREAD_MANIFESTS: u64 = 4 * 8;
 /// More runs than a repository needs for its first index.
 const MAX_RUNS: u64 = 24;
 /// Several times as many as a database has without them.
@@ -163,8 +166,10 @@ async fn no_activity_grows_with_age_or_packs_or_faster_than_the_databases() -> O
     }
     for (what, found, percent) in [("age", &old, 125), ("packs", &large, 110), ("4 times the databases", &wide, 440)] {
         let more_jobs = count(found, "run: copy jobs").saturating_sub(count(&base, "run: copy jobs"));
-        let slack = |key: &str| {
-            SLACK + if ["run: copy", "run: retention"].contains(&key) { more_jobs * PER_COPY_JOB } else { 0 }
+        let slack = |key: &str| match key {
+            "run: copy" | "run: retention" => SLACK + more_jobs * PER_COPY_JOB,
+            "recovery: restore" if *found == wide => SLACK + REREAD_MANIFESTS,
+            _ => SLACK,
         };
         let grown =
             Vec::from_iter(found.iter().filter(|(key, made)| **made > count(&base, key) * percent / 100 + slack(key)));
