@@ -118,6 +118,35 @@ async fn another_cluster_learns_of_a_small_step_back_after_the_only_database_was
     check_restore_warns(&db, &other, &moment).await
 }
 
+/// Waits until the statement does, or does not, report that a marker is missing.
+async fn check_reports(site: &Site, show: &str, is_expected: bool) -> Outcome {
+    eventually(show, TIMEOUT, || async {
+        let text = site.cluster.sql().table(show).await?.concat().concat();
+        ensure!(text.contains("cannot record that the leader's clock") == is_expected, "{text}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_misdated_backup_that_cannot_be_marked_is_reported() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load_and_back_up("right").await?;
+    let obstacle = db.root().join("archive/misdated/snapshots");
+    std::fs::create_dir_all(db.root().join("archive/misdated"))?;
+    std::fs::write(&obstacle, "")?;
+    clock.lead_by(&site, 7_200).await?;
+    db.load_and_back_up("ahead").await?;
+    clock.lead_by(&site, 0).await?;
+    check_reports(&site, "SHOW PROC '/problems'", true).await?;
+
+    std::fs::remove_file(&obstacle)?;
+    check_reports(&site, "SHOW PROC '/problems'", false).await?;
+    assert_eq!(db.files("archive/misdated/snapshots/ahead").len(), 1);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_that_cannot_be_stored_is_reported_also_without_a_schedule_or_a_database() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
@@ -130,26 +159,18 @@ async fn a_marker_that_cannot_be_stored_is_reported_also_without_a_schedule_or_a
     clock.lead_by(&site, 50).await?;
     db.load("t", 1).await?;
     clock.lead_by(&site, 0).await?;
-    let reports = async |show: &str, is_expected: bool| {
-        eventually(show, TIMEOUT, || async {
-            let text = site.cluster.sql().table(show).await?.concat().concat();
-            ensure!(text.contains("clock went back") == is_expected, "{text}");
-            Ok(())
-        })
-        .await
-    };
-    reports("SHOW PROC '/protection'", true).await?;
+    check_reports(&site, "SHOW PROC '/protection'", true).await?;
     db.run("DROP BACKUP SCHEDULE d").await?;
     db.run("DROP DATABASE d").await?;
     for show in ["SHOW PROC '/problems'", "SHOW REPOSITORIES"] {
-        reports(show, true).await?;
+        check_reports(&site, show, true).await?;
     }
     let (code, text) = cofferctl(&site.cluster, "status").await?;
     assert!(code == Some(1) && text.contains("PROBLEM repository d"), "{text}");
 
     std::fs::remove_file(&obstacle)?;
     for show in ["SHOW PROC '/problems'", "SHOW REPOSITORIES"] {
-        reports(show, false).await?;
+        check_reports(&site, show, false).await?;
     }
     assert!(!db.files("archive/misdated/lags").is_empty());
     Ok(())

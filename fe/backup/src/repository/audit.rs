@@ -4,7 +4,9 @@
 use crate::context::Context;
 use crate::dating::Dating;
 use crate::repository::findings::{self, Recorded};
+use crate::repository::markers;
 use crate::repository::points::{self, READ_TIMEOUT};
+use crate::repository_state::ClockMarkers;
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_cluster::segments;
 use coffer_fe_meta::catalog::archive::Archive;
@@ -15,6 +17,7 @@ use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::view;
 use coffer_stdx::Result;
+use coffer_stdx::retry::Policy;
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -84,8 +87,20 @@ impl Duty for AfterEvents {
         let Self(context) = self;
         match events.correction {
             // Fail if a marker cannot be written, so that the audit is repeated.
-            Some(_) => record_all(&context, events.repository).await?.unstored.map_or(Ok(()), Err),
+            Some(_) => {
+                let recorded = record_all(&context, events.repository).await;
+                let stored = recorded.and_then(|recorded| recorded.unstored.map_or(Ok(()), Err));
+                context.state_of(events.repository).record_markers(ClockMarkers::Misdated, &stored);
+                stored
+            }
             None => audit(&context, events.repository).await.map(drop),
+        }
+    }
+
+    fn backoff(events: &Events) -> Policy {
+        Policy {
+            max_ms: if events.correction.is_some() { markers::BACKOFF.max_ms } else { 60_000 },
+            ..markers::BACKOFF
         }
     }
 }

@@ -1,14 +1,15 @@
 //! Stores the lags of the leader's clock in every writable repository, so that other clusters warn about those times too.
 
+use super::markers;
 use crate::context::Context;
+use crate::repository_state::ClockMarkers;
 use coffer_fe_cluster::repositories::within;
-use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::RepositoryId;
+use coffer_stdx::Result;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::time::Lag;
-use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 use std::time::Duration;
 
@@ -38,13 +39,12 @@ impl Duty for LagMarkers {
         let repository = context.repository(id)?;
         let storing = async { context.open(&repository).await?.store_lags(&cluster_id, &lags).await };
         let stored = within("the repository", storing.boxed()).await;
-        context.state_of(id).set_lag_error(stored.clone().err());
+        context.state_of(id).record_markers(ClockMarkers::Lags, &stored);
         stored
     }
 
-    /// The delays are short, because the repository counts as a problem until an attempt succeeds.
     fn backoff(_: &Key) -> Policy {
-        Policy { attempts: u32::MAX, first_ms: 1_000, max_ms: 10_000 }
+        markers::BACKOFF
     }
 }
 
@@ -56,14 +56,6 @@ fn start_due(lags: &[Lag], repositories: impl Iterator<Item = RepositoryId>, pla
             plan.start(key);
         }
     }
-}
-
-/// Why the repository may lack the markers for the lags of this cluster's clock. Unlike a failed check, that stalls no job.
-pub fn marker_error(context: &Context, state: &State, repository: &Repository) -> Option<Error> {
-    let is_due = !repository.read_only && !state.history.clock().lags().is_empty();
-    let error = context.state_of(repository.id).lag_error().filter(|_| is_due)?;
-    let text = "cannot record that the leader's clock went back, so other clusters may restore the wrong time";
-    Some(Error::new(error.kind(), format!("{text}: {}", error.message())))
 }
 
 #[cfg(test)]

@@ -37,13 +37,22 @@ pub(crate) struct RepositoryState {
     expiring: Mutex<Vec<Weak<str>>>,
     /// When the end of each database's archive was last checked.
     audited: Mutex<BTreeMap<DbId, Instant>>,
-    /// Why the last attempt to store the lags of the clock failed.
-    lag_error: Mutex<Option<Error>>,
+    /// Why the last attempt to store each kind of marker failed.
+    marker_errors: Mutex<BTreeMap<ClockMarkers, Error>>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
     pub(crate) foreign_bases: ForeignBases,
     pub(crate) windows: windows::Cache,
+}
+
+/// The markers that tell other clusters of a wrong clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ClockMarkers {
+    /// For the times around a step of up to ten minutes.
+    Lags,
+    /// For the backups that were taken before a larger step was corrected.
+    Misdated,
 }
 
 #[derive(Debug)]
@@ -78,7 +87,7 @@ impl Default for RepositoryState {
             prunes,
             expiring,
             audited: Mutex::default(),
-            lag_error: Mutex::default(),
+            marker_errors: Mutex::default(),
             windows: windows::Cache::default(),
             unindexed,
             manifest_readers: Semaphore::new(MANIFEST_READERS),
@@ -132,12 +141,16 @@ impl RepositoryState {
         lock(&self.audited).get(&db).map(Instant::elapsed)
     }
 
-    pub(crate) fn set_lag_error(&self, error: Option<Error>) {
-        *lock(&self.lag_error) = error;
+    pub(crate) fn record_markers(&self, kind: ClockMarkers, stored: &coffer_stdx::Result<()>) {
+        let mut errors = lock(&self.marker_errors);
+        match stored {
+            Ok(()) => errors.remove(&kind),
+            Err(error) => errors.insert(kind, error.clone()),
+        };
     }
 
-    pub(crate) fn lag_error(&self) -> Option<Error> {
-        lock(&self.lag_error).clone()
+    pub(crate) fn marker_error(&self, kind: ClockMarkers) -> Option<Error> {
+        lock(&self.marker_errors).get(&kind).cloned()
     }
 
     /// The progress of the oldest running prune.

@@ -94,7 +94,7 @@ pub(crate) struct Observed<'a> {
     pub(crate) lost_globals: &'a BTreeSet<global::Place>,
     /// What the health records of the repositories show.
     pub(crate) recorded: &'a Recorded,
-    /// The errors of the repositories that failed their last check, or lack the markers for the lags of the clock.
+    /// The errors of the repositories that failed their last check, or lack the markers for a wrong clock.
     pub(crate) faults: &'a BTreeMap<RepositoryId, String>,
     pub(crate) unreadable: Unreadable,
     pub(crate) now_ms: u64,

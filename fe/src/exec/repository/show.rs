@@ -5,7 +5,7 @@ use crate::exec::context::Context;
 use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
 use coffer_fe_backup::repository::hide_master_key;
-use coffer_fe_backup::repository::lags::marker_error;
+use coffer_fe_backup::repository::markers::marker_error;
 use coffer_fe_backup::repository::properties::{REMOTE_NAME, limit_properties};
 use coffer_fe_backup::repository::removal::prune_progress;
 use coffer_fe_cluster::protection::{CIPHER, LOCK_RETENTION, object_lock};

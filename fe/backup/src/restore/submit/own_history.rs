@@ -170,7 +170,7 @@ fn check_recorded(state: &State, own: &[&RecoveryPoint], wanted: Wanted<'_>) -> 
     match own.iter().find(|one| !is_unrecorded(one)) {
         Some(recorded) if is_newest && !is_lost => {
             let why = "this cluster has no record of the newest one, so a copy of the cluster took it, the disks were rolled back, \
-                       or it was copied from another repository by hand";
+                       or it was copied from another repository";
             Err(ambiguous(state, wanted, why, &[unrecorded, recorded]))
         }
         Some(_) | None => Ok(None),

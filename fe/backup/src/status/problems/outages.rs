@@ -1,7 +1,7 @@
 //! What the leader has observed outside the metadata: nodes that are down, bad disks, and repositories that fail or have damage.
 
 use crate::context::Context;
-use crate::repository::lags::marker_error;
+use crate::repository::markers::marker_error;
 use crate::status::newest::DamagedSnapshots;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::size;
@@ -67,7 +67,7 @@ impl Outages {
     }
 }
 
-/// The repositories that failed their last check, or could not store the markers for the lags of the clock.
+/// The repositories that failed their last check, or could not store the markers for a wrong clock.
 pub(in crate::status) fn repository_errors(
     context: &Context,
     state: &State,

@@ -1,0 +1,21 @@
+//! Reports a repository that may lack the markers for a wrong clock. Other clusters would trust the times in it.
+
+use crate::context::Context;
+use crate::repository_state::ClockMarkers;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::state::State;
+use coffer_stdx::Error;
+use coffer_stdx::retry::Policy;
+
+/// The delays are short, because the repository counts as a problem until an attempt succeeds.
+pub(super) const BACKOFF: Policy = Policy { attempts: u32::MAX, first_ms: 1_000, max_ms: 10_000 };
+
+/// Why markers that are due could not be stored. Unlike a failed check of the repository, that stalls no job.
+pub fn marker_error(context: &Context, state: &State, repository: &Repository) -> Option<Error> {
+    let (clock, known) = (state.history.clock(), context.state_of(repository.id));
+    let kinds = [(ClockMarkers::Misdated, clock.correction.is_some()), (ClockMarkers::Lags, !clock.lags().is_empty())];
+    let mut due = kinds.into_iter().filter(|(_, is_due)| *is_due && !repository.read_only);
+    let error = due.find_map(|(kind, _)| known.marker_error(kind))?;
+    let text = "cannot record that the leader's clock was wrong, so other clusters may restore the wrong time";
+    Some(Error::new(error.kind(), format!("{text}: {}", error.message())))
+}
