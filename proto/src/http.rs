@@ -5,19 +5,20 @@ use crate::{secret, tls};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::header::{AUTHORIZATION, CONNECTION, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, CONNECTION, DATE, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use coffer_stdx::net::Listener;
 use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::time::now_ms;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::task::JoinSet;
 
 /// What the Doris Kafka connector puts between the parts of a label.
@@ -63,7 +64,7 @@ async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
         let answer = (count <= MAX_HEADERS && bytes <= MAX_HEAD_BYTES).then(|| routes.call(request));
         async move {
             match answer {
-                Some(answer) => answer.await,
+                Some(answer) => answer.await.map(with_date),
                 None => Ok(too_many_headers(count, bytes)),
             }
         }
@@ -82,6 +83,11 @@ async fn serve_connection(io: Io, routes: Router, shutdown: Shutdown) {
     if let Err(error) = ended {
         tracing::debug!(%peer, %error, "a connection broke");
     }
+}
+
+/// The doctor reads the clock from this header. The one that hyper adds is cached, and stands still after a step back.
+fn with_date(answer: Response) -> Response {
+    ([(DATE, httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(now_ms())))], answer).into_response()
 }
 
 fn too_many_headers(count: usize, bytes: usize) -> Response {

@@ -147,7 +147,8 @@ async fn fetch_clock_skew<S: AsyncRead + AsyncWrite + Unpin>(address: &str, stre
     let before = now_ms();
     let answer = http::raw_get(stream, address, "/api/health").await?;
     let after = now_ms();
-    Some(minimum_skew(before, after, http_date(header_date(&answer)?)?.checked_mul(1_000)?))
+    let shown = httpdate::parse_http_date(header_date(&answer)?).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(minimum_skew(before, after, shown.as_millis().try_into().ok()?))
 }
 
 fn header_date(answer: &[u8]) -> Option<&str> {
@@ -185,36 +186,10 @@ pub(super) fn judge_clock(node: &str, off_ms: i64, other: &str) -> Finding {
     }
 }
 
-/// Parse an HTTP date such as `Sun, 22 Nov 2026 20:17:51 GMT` into Unix seconds.
-fn http_date(text: &str) -> Option<i64> {
-    const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
-    let mut words = text.split_once(", ")?.1.split(' ');
-    let day: i64 = words.next()?.parse().ok()?;
-    let month = i64::try_from(MONTHS.find(words.next()?)? / 3).ok()?;
-    let year: i64 = words.next()?.parse().ok()?;
-    let mut clock = words.next()?.split(':').map(|part| part.parse::<i64>().ok());
-    let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
-    // Count the days since 1970-01-01. Start each year in March, so that the leap day comes last.
-    let (shifted, march) = if month < 2 { (year - 1, month + 10) } else { (year, month - 2) };
-    let days = 365 * shifted + shifted / 4 - shifted / 100 + shifted / 400 + (153 * march + 2) / 5 + day - 1 - 719_468;
-    Some(days * 86_400 + hour * 3_600 + minute * 60 + second)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::doctor::finding::Level;
-
-    #[test]
-    fn http_dates_are_parsed() {
-        assert_eq!(http_date("Thu, 01 Jan 1970 00:00:00 GMT"), Some(0));
-        assert_eq!(http_date("Sun, 06 Nov 1994 08:49:37 GMT"), Some(784_111_777));
-        assert_eq!(http_date("Thu, 29 Feb 2024 23:59:59 GMT"), Some(1_709_251_199));
-        assert_eq!(http_date("Sun, 22 Nov 2026 20:17:51 GMT"), Some(1_795_378_671));
-        for wrong in ["", "today", "Thu, x Jan 1970 00:00:00 GMT", "Thu, 01 Foo 1970 00:00:00 GMT"] {
-            assert_eq!(http_date(wrong), None, "{wrong}");
-        }
-    }
 
     #[test]
     fn the_date_is_found_among_headers() {
