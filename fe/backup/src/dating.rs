@@ -15,6 +15,7 @@ use coffer_proto::ids::JobId;
 use coffer_repo::SnapshotId;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::points::{Correction, RecoveryPoint, WrongClock};
+use std::ops::Range;
 
 /// How far a right time may be ahead of a clock that was just corrected.
 const MAX_AHEAD_MS: u64 = 60_000;
@@ -161,26 +162,52 @@ impl<'a> Dating<'a> {
     /// The backup had begun by `latest_ms`. When the clock steps back, the log moves its own times, but it cannot move a
     /// snapshot's `timestamp`.
     fn of_own_backup(self, job: JobId, timestamp: &str, latest_ms: u64) -> Date {
-        let behind = &self.clock.ids_while_behind;
-        let was_ahead = job.0 < behind.start && *timestamp > *timestamp_text(latest_ms.saturating_add(MAX_SKEW_MS));
-        Date { is_wrong: was_ahead || behind.contains(&job.0), ..self.of_time(latest_ms) }
+        let (behind, is_after) = (&self.clock.ids_while_behind, |ms: u64| *timestamp > *timestamp_text(ms));
+        let was_ahead = job.0 < behind.start && is_after(latest_ms.saturating_add(MAX_SKEW_MS));
+        let is_marked = self
+            .state
+            .history
+            .corrections()
+            .all()
+            .iter()
+            .any(|one| one.ids.contains(&job.0) && one.right_until_ms.is_none_or(|ms| is_after(ms + MAX_AHEAD_MS)));
+        Date { is_wrong: was_ahead || behind.contains(&job.0) || is_marked, ..self.of_time(latest_ms) }
     }
 
-    /// What this cluster can prove about the dates in a writable repository, if its clock was corrected recently.
+    /// Whether a writable repository may have backups that a wrong clock dated, and no markers for them.
+    pub(crate) fn may_lack_markers(self, repository: &Repository) -> bool {
+        let unmarked = self.state.history.corrections().unmarked_in(repository.id);
+        !repository.read_only && (!unmarked.is_empty() || self.unremembered_correction().is_some())
+    }
+
+    /// What this cluster can prove about the dates in a repository that [may lack markers](Self::may_lack_markers).
     pub(crate) fn correction(self, repository: &Repository) -> Option<Correction> {
         let Dating { state, clock, now_ms } = self;
-        // A further step that the log has yet to see would make right times look like future ones.
-        let is_current =
-            |step: &Step| !repository.read_only && !clock.is_partial && clock.at(now_ms).correction == Some(*step);
-        let step = clock.correction.filter(is_current)?;
-        let wrong = if step.to_ms < step.from_ms {
-            WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS)
-        } else {
+        let behind = |ids: &Range<u64>| {
             let backups = state.backup_history.keys().flat_map(|db| state.past_backups(*db, repository));
-            let behind = backups.filter(|past| clock.ids_while_behind.contains(&past.job.0));
-            let snapshots = behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect();
-            WrongClock::Behind(clock.ids_while_behind.clone(), snapshots)
+            let behind = backups.filter(|past| ids.contains(&past.job.0));
+            WrongClock::Behind(
+                ids.clone(),
+                behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect(),
+            )
         };
-        Some(Correction::new(&state.cluster_id, wrong, step.to_ms))
+        let remembered = state.history.corrections().unmarked_in(repository.id).iter().map(|one| {
+            let ahead = |right_until_ms| WrongClock::AheadBefore(one.ids.end, right_until_ms + MAX_AHEAD_MS);
+            (one.right_until_ms.map_or_else(|| behind(&one.ids), ahead), one.corrected_ms)
+        });
+        // A further step that the log has yet to see would make right times look like future ones.
+        let recent = self.unremembered_correction().filter(|step| clock.at(now_ms).correction == Some(*step));
+        let recent = recent.into_iter().map(|step| match step.to_ms < step.from_ms {
+            true => (WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS), step.to_ms),
+            false => (behind(&clock.ids_while_behind), step.to_ms),
+        });
+        let mut all = (!repository.read_only).then(|| remembered.chain(recent))?;
+        let first = all.next().map(|(wrong, corrected_ms)| Correction::new(&state.cluster_id, wrong, corrected_ms))?;
+        Some(all.fold(first, |known, (wrong, corrected_ms)| known.and(wrong, corrected_ms)))
+    }
+
+    /// A recent correction from before feature version 20, which the log forgets after a day.
+    fn unremembered_correction(self) -> Option<Step> {
+        self.clock.correction.filter(|_| !self.clock.is_partial && self.state.history.corrections().is_empty())
     }
 }

@@ -10,6 +10,7 @@ use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::repository::index::Indexes;
 use crate::repository::lags::LagMarkers;
+use crate::repository::misdated::MisdatedMarkers;
 use crate::restore::kind::Restoring;
 use crate::schedule::destination::Role;
 use crate::schedule::runner::Schedules;
@@ -69,9 +70,10 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(Counted(Activity::Archive, archive::requests::SnapshotRequests::new(context.clone())))
         .with(Counted(Activity::Archive, archive::ends::Ends::new(context.clone())))
         .with(Counted(Activity::Health, TabletScans(context.clone(), monitor.clone())))
-        .with(Counted(Activity::Audit, audit::AfterEvents(context.clone())))
+        .with(Counted(Activity::Audit, audit::AfterDamage(context.clone())))
         .with(Counted(Activity::Audit, audit::Bases { context: context.clone(), checked: Default::default() }))
         .with(Counted(Activity::Audit, LagMarkers(context.clone())))
+        .with(Counted(Activity::Audit, MisdatedMarkers::new(context.clone())))
         .with(Counted(Activity::Index, Indexes(context.clone())))
         .with(attachment::Detachments(context.clone()))
         .with(history::Journal::new(context.clone()))

@@ -77,7 +77,7 @@ pub const LONG_JOBS: u32 = 19;
 
 /// Drills advance by tablets and record their coverage, and a standby remembers which versions were compared. Restored
 /// tables remember their origin, accounts have default variables, and the history counts deleted rows and
-/// remembers when the clock was behind.
+/// remembers when the clock was wrong.
 pub const COMPARISONS: u32 = 20;
 
 /// Refuses a command that needs a feature version above the active one.

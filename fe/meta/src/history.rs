@@ -23,6 +23,12 @@ pub fn exact_time(ms: u64) -> String {
 }
 
 impl State {
+    /// Whether a new snapshot needs a [`LOG_ID`](crate::catalog::corrections::LOG_ID). Once the clock has gone back, dates no
+    /// longer give the order of snapshots.
+    pub fn needs_log_ids(&self) -> bool {
+        self.rules >= feature_version::COMPARISONS && self.history.clock.ids_while_behind.start > 0
+    }
+
     /// The table with the partitions and versions that it had at `at_ms`, and its current columns and replicas.
     pub fn table_at(&self, database: &Database, table: &Table, at_ms: u64, now_ms: u64) -> Result<Table> {
         let refuse = |why: &str| {

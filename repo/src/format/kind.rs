@@ -10,6 +10,8 @@ pub const NATIVE_CLUSTER_PREFIX: &str = "native:";
 const LOST_PARTITIONS: &str = "_lost_partitions";
 /// The entry of a snapshot's database properties that marks it as a migration's.
 const FOR_MIGRATION: &str = "cofferctl.for_migration";
+/// The entry of a snapshot's database properties that says where in its cluster's log it was taken.
+const LOG_ID: &str = "cofferctl.log_id";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -49,6 +51,11 @@ impl SnapshotInfo {
 impl SnapshotSummary {
     pub(crate) fn kind(&self) -> Kind {
         Kind::decode(&self.cluster_id, &self.database, self.content)
+    }
+
+    /// It compares with the job ids of its cluster, which stores it only once its clock has gone back.
+    pub(crate) fn log_id(&self) -> Option<u64> {
+        self.database_properties.get(LOG_ID)?.parse().ok()
     }
 
     /// Whether the snapshot holds accounts and definitions instead of a database.

@@ -28,6 +28,7 @@ pub(super) fn instant(listed: &Listed) -> Option<RecoveryPoint> {
         misdated: false,
         corrected_ms: None,
         ending: None,
+        log_id: summary.log_id(),
         legs: Vec::new(),
     })
 }

@@ -18,7 +18,7 @@ pub struct RecoveryPoints {
     /// By cluster id and database id.
     pub(super) databases: BTreeMap<(String, u64), DatabasePoints>,
     pub(super) new_markers: Markers,
-    /// The correction that must not mark each of these again.
+    /// The time of a correction. Neither it nor an earlier one may mark each of these again.
     pub(super) dismissed: BTreeMap<Stored, u64>,
 }
 
@@ -130,6 +130,14 @@ impl DatabasePoints {
     /// The periods in which the source cluster's clock may have been wrong, as far as the repository has recorded them.
     pub fn lags(&self) -> impl Iterator<Item = &Lag> {
         self.segments.iter().flat_map(|one| &one.lags).chain(&*self.cluster_lags)
+    }
+
+    /// The last whole snapshot that was taken after the snapshot `point`, but has an earlier date. So the clock went back
+    /// between the two, and no marker says which date is wrong.
+    pub fn later_but_dated_earlier(&self, point: &RecoveryPoint) -> Option<&RecoveryPoint> {
+        let whole = self.points.iter().filter(|one| !one.is_range() && !one.partial && !one.misdated);
+        let rivals = whole.filter(|one| one.database == point.database && one.log_id > point.log_id);
+        rivals.filter(|one| !point.is_range() && one.start_ms < point.start_ms).max_by_key(|one| one.log_id)
     }
 
     /// Whether a drill has found wrong rows in any of its snapshots.

@@ -15,6 +15,8 @@ const AHEAD: &str = "ahead";
 const BEHIND: &str = "behind";
 /// Cancels the markers of one correction. Deleting those would not last: a listing or a copy would write them again.
 const DISMISSED: &str = "dismissed";
+/// A global snapshot may be taken between a correction and its entry in the log, which follows within this time.
+const UNLOGGED_MS: u64 = 60_000;
 
 /// What a cluster knows about a clock that it has seen corrected.
 #[derive(Debug, Clone)]
@@ -24,33 +26,49 @@ pub enum WrongClock {
     Ahead(u64),
     /// The clock was behind while the jobs with these ids began. The set has their snapshots, as far as they are known.
     Behind(Range<u64>, BTreeSet<SnapshotId>),
+    /// The clock was ahead before the job with the first value as its id began. What earlier jobs dated after the second
+    /// value is wrong, even once that time has passed.
+    AheadBefore(u64, u64),
 }
 
-/// A wrong clock of one cluster, and when it was corrected.
+/// The wrong clocks of one cluster, and when they were corrected.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Correction {
     cluster_id: String,
-    clock: WrongClock,
-    corrected_ms: u64,
+    /// By the time of their correction.
+    clocks: Vec<(WrongClock, u64)>,
 }
 
 impl Correction {
     /// `corrected_ms` is the true time of the correction.
     pub fn new(cluster_id: &str, clock: WrongClock, corrected_ms: u64) -> Correction {
-        Correction { cluster_id: cluster_id.to_owned(), clock, corrected_ms }
+        Correction { cluster_id: cluster_id.to_owned(), clocks: vec![(clock, corrected_ms)] }
     }
 
-    /// Markers for the cluster's `points` that the wrong clock dated, and that have none yet.
+    /// Adds another wrong clock of the same cluster.
+    #[must_use]
+    pub fn and(mut self, clock: WrongClock, corrected_ms: u64) -> Correction {
+        self.clocks.insert(self.clocks.partition_point(|(_, ms)| *ms <= corrected_ms), (clock, corrected_ms));
+        self
+    }
+
+    /// Markers for the cluster's `points` that a wrong clock dated, and that have none yet.
     pub(super) fn markers(&self, points: &RecoveryPoints) -> Markers {
-        let mark = match self.clock {
-            WrongClock::Ahead(_) => Mark { ahead: Some(self.corrected_ms), ..Mark::default() },
-            WrongClock::Behind(..) => Mark { behind: Some(self.corrected_ms), ..Mark::default() },
-        };
-        let found = points.of_cluster(&self.cluster_id).flat_map(|one| unmarked(one, &self.clock, self.corrected_ms));
-        Markers(
-            found.filter(|one| points.dismissed.get(one) != Some(&self.corrected_ms)).map(|one| (one, mark)).collect(),
-        )
+        let mut marks = Marks::new();
+        for (clock, corrected_ms) in &self.clocks {
+            let mark = match clock {
+                WrongClock::Ahead(_) | WrongClock::AheadBefore(..) => {
+                    Mark { ahead: Some(*corrected_ms), ..Mark::default() }
+                }
+                WrongClock::Behind(..) => Mark { behind: Some(*corrected_ms), ..Mark::default() },
+            };
+            let found = points.of_cluster(&self.cluster_id).flat_map(|one| unmarked(one, clock, *corrected_ms));
+            for one in found.filter(|one| points.dismissed.get(one).is_none_or(|ms| ms < corrected_ms)) {
+                marks.entry(one).or_default().add(mark);
+            }
+        }
+        Markers(marks)
     }
 }
 
@@ -162,23 +180,28 @@ fn unmarked(database: &DatabasePoints, clock: &WrongClock, corrected_ms: u64) ->
     let mut snapshots: Vec<_> =
         database.points().iter().filter(|one| !one.is_range() && one.corrected_ms.is_none()).collect();
     let mut segments = Vec::new();
-    match clock {
-        WrongClock::Ahead(now_ms) => {
-            snapshots.retain(|one| one.start_ms > *now_ms);
-            // A segment also claims the time until the next one starts.
-            let (links, mut leading) =
-                (bases::predecessors(database.segments.iter().map(|one| &one.segment)), BTreeSet::new());
-            for (at, one) in database.segments.iter().enumerate().rev() {
-                if one.last_change_ms() > *now_ms || leading.contains(&at) {
-                    leading.extend(links[at].filter(|_| one.segment.head.start_ms > corrected_ms));
-                    segments.extend(one.mark.ahead.is_none().then_some(one));
-                }
+    let mut ahead = |next_job: u64, right_until_ms: u64| {
+        // Every snapshot after a correction has a log id.
+        snapshots.retain(|one| one.start_ms > right_until_ms && one.log_id.is_none_or(|id| id < next_job));
+        // A segment also claims the time until the next one starts.
+        let (links, mut leading) =
+            (bases::predecessors(database.segments.iter().map(|one| &one.segment)), BTreeSet::new());
+        for (at, one) in database.segments.iter().enumerate().rev().filter(|(_, one)| one.segment.head.job < next_job) {
+            if one.last_change_ms() > right_until_ms || leading.contains(&at) {
+                leading.extend(links[at].filter(|_| one.segment.head.start_ms > corrected_ms));
+                segments.extend(one.mark.ahead.is_none().then_some(one));
             }
         }
+    };
+    match clock {
+        WrongClock::Ahead(now_ms) => ahead(u64::MAX, *now_ms),
+        WrongClock::AheadBefore(next_job, right_until_ms) => ahead(*next_job, *right_until_ms),
         WrongClock::Behind(jobs, known) => {
             segments.extend(database.segments.iter().filter(|one| jobs.contains(&one.segment.head.job)));
             snapshots.retain(|point| {
                 known.contains(&point.snapshot)
+                    || point.log_id.is_some_and(|id| jobs.contains(&id))
+                        && corrected_ms.saturating_sub(point.start_ms) > UNLOGGED_MS
                     || segments.iter().any(|one| one.segment.head.snapshot == point.snapshot)
             });
             segments.retain(|one| one.mark.behind.is_none());

@@ -41,6 +41,8 @@ pub struct RecoveryPoint {
     pub corrected_ms: Option<u64>,
     /// What follows a range; `None` for a snapshot alone.
     pub ending: Option<Ending>,
+    /// Where in its cluster's log the snapshot was taken, if it says so.
+    pub(super) log_id: Option<u64>,
     /// The segments of a range, oldest first.
     pub(super) legs: Vec<Leg>,
 }

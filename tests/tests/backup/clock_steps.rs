@@ -129,21 +129,72 @@ async fn check_reports(site: &Site, show: &str, is_expected: bool) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_misdated_backup_that_cannot_be_marked_is_reported() -> Outcome {
+async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
-    let mut db = site.database("d").await?;
+    let (mut db, copy) = (site.database("d").await?, site.database("offsite").await?);
     db.load_and_back_up("right").await?;
     let obstacle = db.root().join("archive/misdated/snapshots");
     std::fs::create_dir_all(db.root().join("archive/misdated"))?;
     std::fs::write(&obstacle, "")?;
     clock.lead_by(&site, 7_200).await?;
     db.load_and_back_up("ahead").await?;
+    db.run("BACKUP GLOBAL SNAPSHOT global_ahead TO d").await?;
+    let sees_lead = async || Ok::<_, anyhow::Error>(cofferctl(&site.cluster, "doctor").await?.1.contains("ahead of"));
+    assert!(sees_lead().await?);
     clock.lead_by(&site, 0).await?;
+    check_reports(&site, "SHOW PROC '/problems'", true).await?;
+    assert!(!sees_lead().await?);
+
+    clock.lead_by(&site, 3_600).await?;
+    db.run("BACKUP GLOBAL SNAPSHOT global_later TO d").await?;
+    db.load_and_back_up("later").await?;
+    clock.lead_by(&site, 3 * 86_400).await?;
+    db.load("t", 1).await?;
+    site.cluster.crash(&site.cluster.frontend().name).await?;
+    check_reports(&site, "SHOW PROC '/problems'", true).await?;
+    db.run("COPY REPOSITORY d TO offsite PROPERTIES ('wait' = 'true')").await?;
+    let mut sql = db.sql();
+    sql.run("DROP REPOSITORY d").await?;
+    assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("cannot record that the leader's clock"));
+    db.run(&db.create_repository).await?;
     check_reports(&site, "SHOW PROC '/problems'", true).await?;
 
     std::fs::remove_file(&obstacle)?;
+    std::fs::remove_file(copy.root().join("archive/misdated/snapshots"))?;
     check_reports(&site, "SHOW PROC '/problems'", false).await?;
-    assert_eq!(db.files("archive/misdated/snapshots/ahead").len(), 1);
+    for one in [&db, &copy] {
+        eventually("only the backups under the wrong clock have markers", TIMEOUT, || async {
+            let markers = one.files("archive/misdated/snapshots");
+            let labels = Vec::from_iter(markers.iter().filter_map(|path| path.parent()?.file_name()));
+            ensure!(labels == ["ahead", "global_ahead"], "{markers:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_names_the_later_backup_if_the_clock_went_back_for_good() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load_and_back_up("ahead").await?;
+    // The log has seen no jump that this step undoes, so it cannot tell which of the two times is right.
+    clock.set("-7200")?;
+    eventually("the clock has gone back", TIMEOUT, || async {
+        let shown: u64 = site.cluster.sql().scalar("SELECT unix_timestamp()").await?.parse()?;
+        ensure!(shown + 7_000 < coffer_stdx::time::now_ms() / 1_000, "it shows {shown}");
+        Ok(())
+    })
+    .await?;
+    db.load_and_back_up("later").await?;
+
+    let other = site.peer().await?;
+    let mut sql = other.cluster.sql();
+    sql.run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
+    sql.run("RESTORE DATABASE d FROM d PROPERTIES ('replication_num' = '1')").await?;
+    let warnings = sql.table("SHOW WARNINGS").await?.concat().concat();
+    assert!(warnings.contains("snapshot later was taken after ahead"), "{warnings}");
     Ok(())
 }
 

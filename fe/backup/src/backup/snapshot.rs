@@ -4,6 +4,7 @@
 pub use crate::compat::in_snapshot::*;
 
 use crate::job::carried::is_uploaded;
+use coffer_fe_meta::catalog::corrections::LOG_ID;
 use coffer_fe_meta::catalog::database::{COUNTS_AS_WHOLE, LOST_PARTITIONS};
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::migration::{FOR_MIGRATION, stored};
@@ -129,7 +130,7 @@ pub(crate) fn origin(job: &BackupJob) -> Origin {
         .db_properties
         .clone()
         .into_iter()
-        .filter(|(key, _)| [COUNTS_AS_WHOLE, FOR_MIGRATION].contains(&key.as_str()));
+        .filter(|(key, _)| [COUNTS_AS_WHOLE, FOR_MIGRATION, LOG_ID].contains(&key.as_str()));
     Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,

@@ -14,6 +14,7 @@ use coffer_fe_meta::account::{Privilege, Who};
 use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::copy::GLOBAL_DB;
+use coffer_fe_meta::catalog::corrections::LOG_ID;
 use coffer_fe_meta::catalog::migration::FOR_MIGRATION;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, Result};
@@ -46,7 +47,7 @@ pub async fn backup(context: &Context, statement: &GlobalSnapshot) -> Result<Vec
 }
 
 /// Writes a global snapshot. Returns whether the repository is encrypted; only then are credentials included.
-pub(crate) async fn write(context: &Context, record: &Repository, label: &str, origin: Origin) -> Result<bool> {
+pub(crate) async fn write(context: &Context, record: &Repository, label: &str, mut origin: Origin) -> Result<bool> {
     check_writable(record)?;
     context.meta.barrier().await?;
     let (state, backup_time_ms) = (context.meta.view(State::clone), now_ms());
@@ -54,6 +55,7 @@ pub(crate) async fn write(context: &Context, record: &Repository, label: &str, o
     (entry.label, entry.detail) = (label.to_owned(), "A global snapshot".to_owned());
     entry.for_migration = origin.database_properties.contains_key(FOR_MIGRATION);
     entry.schedule = origin.schedule.as_ref().map(|tag| tag.name.clone()).unwrap_or_default();
+    origin.database_properties.extend(state.needs_log_ids().then(|| (LOG_ID.to_owned(), state.next_id.to_string())));
     let new = NewGlobalSnapshot {
         id: SnapshotId::new(label, &timestamp_text(backup_time_ms))?,
         backup_time_ms,

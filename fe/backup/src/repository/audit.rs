@@ -1,12 +1,8 @@
-//! Finds the archives whose new records could not be restored, because a snapshot or record before them is lost, and the
-//! backups that a wrong clock dated.
+//! Finds the archives whose new records could not be restored, because a snapshot or record before them is lost.
 
 use crate::context::Context;
-use crate::dating::Dating;
-use crate::repository::findings::{self, Recorded};
-use crate::repository::markers;
+use crate::repository::findings;
 use crate::repository::points::{self, READ_TIMEOUT};
-use crate::repository_state::ClockMarkers;
 use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_cluster::segments;
 use coffer_fe_meta::catalog::archive::Archive;
@@ -17,7 +13,6 @@ use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use coffer_repo::view;
 use coffer_stdx::Result;
-use coffer_stdx::retry::Policy;
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,76 +27,32 @@ pub(crate) async fn audit(context: &Context, id: RepositoryId) -> Result<Vec<Str
     if !context.meta.view(|state| state.archives_in(id).any(|(.., archive)| archive.has_base)) {
         return Ok(Vec::new());
     }
-    Ok(record_all(context, id).await?.warnings)
-}
-
-async fn record_all(context: &Context, id: RepositoryId) -> Result<Recorded> {
     let (listing, findings) =
         points::read(context, &context.repository(id)?, &view::Scope::ALL.best_at(u64::MAX)).await?;
-    listing.record(context, findings).await
+    Ok(listing.record(context, findings).await?.warnings)
 }
 
-/// Audits a repository after each verification that leaves it with damage, and after each correction of the clock.
+/// Audits a repository after each verification that leaves it with damage.
 #[derive(Clone)]
-pub(crate) struct AfterEvents(pub(crate) Context);
+pub(crate) struct AfterDamage(pub(crate) Context);
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Events {
-    repository: RepositoryId,
-    damage_found_ms: Option<u64>,
-    correction: Option<ClockCorrection>,
-}
+impl Duty for AfterDamage {
+    /// A repository, and when it was checked.
+    type Key = (RepositoryId, u64);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ClockCorrection {
-    from_ms: u64,
-    to_ms: u64,
-    /// The running backups that began under the wrong clock. Each will write a misdated snapshot, so the audit is
-    /// repeated when this number falls.
-    misdated_backups: usize,
-}
-
-impl Duty for AfterEvents {
-    type Key = Events;
-
-    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Events>) {
-        let correction = state.history.clock().correction.map(|step| {
-            let (dating, running) =
-                (Dating::at(state, plan.now_ms()), state.backups.values().filter(|job| !job.state.is_over()));
-            let misdated_backups = running.filter(|job| dating.of_running_backup(job).is_wrong).count();
-            ClockCorrection { from_ms: step.from_ms, to_ms: step.to_ms, misdated_backups }
-        });
-        for repository in state.repositories.values().filter(|one| !one.read_only).map(|one| one.id) {
-            let damaged = state.repository_health.get(&repository).filter(|health| health.damaged_snapshots > 0);
-            let events = Events { repository, damage_found_ms: damaged.map(|health| health.checked_ms), correction };
-            if (damaged.is_some() || correction.is_some())
-                && plan.has_waited(&events, Duration::MAX)
-                && plan.running().all(|other| other.repository != repository)
+    fn plan(&mut self, state: &State, plan: &mut Plan<'_, Self::Key>) {
+        for id in state.repositories.values().filter(|one| !one.read_only).map(|one| one.id) {
+            if let Some(health) = state.repository_health.get(&id).filter(|health| health.damaged_snapshots > 0)
+                && plan.has_waited(&(id, health.checked_ms), Duration::MAX)
+                && plan.running().all(|(other, _)| *other != id)
             {
-                plan.start(events);
+                plan.start((id, health.checked_ms));
             }
         }
     }
 
-    async fn run(self, events: Events, _: u64) -> Result<()> {
-        let Self(context) = self;
-        match events.correction {
-            // Fail if a marker cannot be written, so that the audit is repeated.
-            Some(_) => {
-                let recorded = record_all(&context, events.repository).await;
-                let stored = recorded.and_then(|recorded| recorded.unstored.map_or(Ok(()), Err));
-                context.state_of(events.repository).record_markers(ClockMarkers::Misdated, &stored);
-                stored
-            }
-            None => audit(&context, events.repository).await.map(drop),
-        }
-    }
-
-    fn backoff(events: &Events) -> Policy {
-        Policy {
-            max_ms: if events.correction.is_some() { markers::BACKOFF.max_ms } else { 60_000 },
-            ..markers::BACKOFF
-        }
+    async fn run(self, (id, _): Self::Key, _: u64) -> Result<()> {
+        audit(&self.0, id).await.map(drop)
     }
 }
 

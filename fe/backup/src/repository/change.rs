@@ -12,6 +12,7 @@ use super::weakening::locks;
 use super::{exposure, folder, overlap, store, weakening};
 use crate::context::Context;
 use crate::log;
+use crate::repository::markers::marker_error;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
 use coffer_fe_cluster::protection::{LOCK_MODE, LOCK_RETENTION};
 use coffer_fe_cluster::rate_hours;
@@ -451,6 +452,8 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
     };
     let _ = tokio::time::timeout(CLEANUP_TIMEOUT, cleaned).await;
     let mut warnings = context.meta.view(|state| leftovers(state, repository));
+    let unmarked = context.meta.view(|state| marker_error(context, state, state.repositories.get(&repository)?));
+    warnings.extend(unmarked.map(|error| format!("{} until you create it again on this cluster", error.message())));
     warnings.extend(log::dropped::drop_repository(context, repository).boxed().await?);
     context.meta.view(|state| context.shared.repositories.forget_dropped(state));
     Ok(warnings)

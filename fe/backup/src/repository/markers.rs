@@ -1,6 +1,7 @@
 //! Reports a repository that may lack the markers for a wrong clock. Other clusters would trust the times in it.
 
 use crate::context::Context;
+use crate::dating::Dating;
 use crate::repository_state::ClockMarkers;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
@@ -12,10 +13,15 @@ pub(super) const BACKOFF: Policy = Policy { attempts: u32::MAX, first_ms: 1_000,
 
 /// Why markers that are due could not be stored. Unlike a failed check of the repository, that stalls no job.
 pub fn marker_error(context: &Context, state: &State, repository: &Repository) -> Option<Error> {
-    let (clock, known) = (state.history.clock(), context.state_of(repository.id));
-    let kinds = [(ClockMarkers::Misdated, clock.correction.is_some()), (ClockMarkers::Lags, !clock.lags().is_empty())];
-    let mut due = kinds.into_iter().filter(|(_, is_due)| *is_due && !repository.read_only);
-    let error = due.find_map(|(kind, _)| known.marker_error(kind))?;
-    let text = "cannot record that the leader's clock was wrong, so other clusters may restore the wrong time";
-    Some(Error::new(error.kind(), format!("{text}: {}", error.message())))
+    let kinds = [
+        (ClockMarkers::Misdated, Dating::by_log(state).may_lack_markers(repository)),
+        (ClockMarkers::Lags, !repository.read_only && !state.history.clock().lags().is_empty()),
+    ];
+    let known = context.state_of(repository.id);
+    let error = kinds.into_iter().filter(|(_, is_due)| *is_due).find_map(|(kind, _)| known.marker_error(kind))?;
+    let cause = error.message().trim_end_matches('.');
+    let text = format!(
+        "cannot record that the leader's clock was wrong: {cause}. Other clusters may restore the wrong time from it"
+    );
+    Some(Error::new(error.kind(), text))
 }

@@ -12,6 +12,7 @@ pub mod hold;
 pub(crate) mod index;
 pub(crate) mod lags;
 pub mod markers;
+pub(crate) mod misdated;
 pub(crate) mod overlap;
 pub mod points;
 pub mod properties;

@@ -3,6 +3,7 @@
 //! A job keeps its copy of its tables until it is cleaned up, which stops backends from deleting their tablets.
 
 use super::job_condition::give_way;
+use crate::catalog::corrections::LOG_ID;
 use crate::catalog::database::COUNTS_AS_WHOLE;
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::migration::FOR_MIGRATION;
@@ -52,6 +53,10 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         new.objects.clone()
     };
     let id = JobId(state.take_id());
+    if state.rules >= feature_version::COMPARISONS {
+        db_properties.remove(LOG_ID);
+        db_properties.extend(state.needs_log_ids().then(|| (LOG_ID.to_owned(), id.to_string())));
+    }
     let job = BackupJob {
         id,
         label: new.label.clone(),

@@ -115,6 +115,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
             UndoChange::CommitOverwrite(_)
             | UndoChange::Expire
             | UndoChange::ClockStepped(_)
+            | UndoChange::MarkersStored { .. }
             | UndoChange::GiveWay { .. }
             | UndoChange::Archive { .. }
             | UndoChange::Attach { .. }

@@ -2,6 +2,7 @@
 
 use crate::catalog::archive::Archive;
 use crate::catalog::clock::Clock;
+use crate::catalog::corrections::Corrections;
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
 use crate::catalog::table::{Partition, Table, key_names};
@@ -47,6 +48,8 @@ pub struct History {
     pub(crate) clock_ms: u64,
     #[serde(default, skip_serializing_if = "Clock::is_unused")]
     pub(crate) clock: Clock,
+    #[serde(default, skip_serializing_if = "Corrections::is_empty")]
+    pub(crate) corrections: Corrections,
     pub(crate) journals: Map<DbId, Journal>,
     /// The authors of loads and restores that have yet to take effect, by transaction or job id.
     pub(crate) authors: Map<u64, Author>,
@@ -70,6 +73,10 @@ impl History {
 
     pub fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    pub fn corrections(&self) -> &Corrections {
+        &self.corrections
     }
 
     pub fn journal(&self, db: DbId) -> Option<&Journal> {

@@ -9,6 +9,7 @@ pub mod clock;
 pub mod cluster;
 pub mod cluster_recovery;
 pub mod copy;
+pub mod corrections;
 pub mod database;
 pub mod drill;
 pub mod extensions;

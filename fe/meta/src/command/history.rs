@@ -7,7 +7,7 @@ use crate::catalog::attachment::Attachment;
 use crate::catalog::clock::Step;
 use crate::catalog::database::Database;
 use crate::definition::Placement;
-use coffer_proto::ids::{DbId, PartitionId, TableId};
+use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -55,4 +55,9 @@ pub enum UndoChange {
     },
     /// What the leader's clock showed just before and after it was set.
     ClockStepped(Step),
+    /// The repository has the markers for all corrections of the clock. It has no effect unless `round` is still current.
+    MarkersStored {
+        repository: RepositoryId,
+        round: u64,
+    },
 }

@@ -132,7 +132,7 @@ fn extension_version(change: &Extension) -> u32 {
 fn undo_version(change: &UndoChange) -> u32 {
     match change {
         UndoChange::SwapPartition { .. } => CLAIMS,
-        UndoChange::ClockStepped(_) => COMPARISONS,
+        UndoChange::ClockStepped(_) | UndoChange::MarkersStored { .. } => COMPARISONS,
         UndoChange::Truncate { .. }
         | UndoChange::CommitOverwrite(_)
         | UndoChange::Expire

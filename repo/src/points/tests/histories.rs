@@ -275,6 +275,41 @@ async fn marked_times_stay_misdated_without_a_later_run_and_markers_go_with_thei
 }
 
 #[tokio::test]
+async fn markers_that_are_written_after_the_wrong_times_have_passed_leave_later_backups_alone() {
+    for error_ms in [100 * HOUR as i64, -100 * HOUR as i64] {
+        let mut world = World::new(Arc::new(MemoryStore::new())).await;
+        let back_up = async |world: &mut World| {
+            let database_properties = [("cofferctl.log_id".to_owned(), (world.jobs + 1).to_string())].into();
+            world.back_up(0, Origin { database_properties, ..Origin::default() }).await.0.snapshot
+        };
+        back_up(&mut world).await;
+        let first_job = world.jobs + 1;
+        world.clock_error_ms = error_ms;
+        let wrong = back_up(&mut world).await;
+        let (corrected_ms, next_job) = (world.true_ms, world.jobs + 1);
+        world.clock_error_ms = 0;
+        for _ in 0..3 {
+            world.true_ms += 40 * HOUR;
+            back_up(&mut world).await;
+            world.run(0, 0).await;
+        }
+        let clock = match error_ms {
+            1.. => WrongClock::AheadBefore(next_job, corrected_ms),
+            _ => WrongClock::Behind(first_job..next_job, BTreeSet::new()),
+        };
+        let correction = crate::points::Correction::new(&world.databases[0].cluster, clock, corrected_ms);
+        let mut listed = world.repository.overview(None).await.unwrap().0;
+        for summary in listed.iter_mut().flat_map(|one| &mut one.summary).filter(|one| one.schedule.is_some()) {
+            summary.database_properties.insert("cofferctl.log_id".to_owned(), world.jobs.to_string());
+        }
+        let points =
+            world.repository.corrected_points(&listed, Scope::All, &|| Some(correction.clone())).await.unwrap();
+        assert!(points.iter().any(RecoveryPoint::is_range));
+        assert_eq!(Vec::from_iter(points.iter().filter(|one| one.misdated).map(|one| &one.snapshot)), [&wrong]);
+    }
+}
+
+#[tokio::test]
 async fn dismissed_markers_stay_dismissed_until_another_correction() {
     let mut world = World::new(Arc::new(MemoryStore::new())).await;
     world.run(0, 0).await;

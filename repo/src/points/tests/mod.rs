@@ -149,6 +149,7 @@ fn best(segments: &[Surveyed], until_ms: u64) -> String {
         misdated: false,
         corrected_ms: None,
         ending: None,
+        log_id: None,
         legs: Vec::new(),
     };
     let points = compute::points(segments.iter().map(snapshot).collect(), segments);

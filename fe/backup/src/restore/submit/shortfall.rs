@@ -63,7 +63,7 @@ impl Shortfall<'_> {
         let damage = self.archived.and_then(|located| located.known_damage.as_ref());
         let mut warnings = Vec::from_iter(damage.map(|damage| format!("the archive has known damage: {damage}")));
         warnings.extend(self.judge_clock()?);
-        warnings.extend(self.judge_lags());
+        warnings.extend(self.judge_order().into_iter().chain(self.judge_lags()));
         let shortfall = match self.archived {
             _ if self.until_ms == Some(self.at_ms()) => None,
             Some(located) => self.judge_range(located)?,
@@ -90,7 +90,7 @@ impl Shortfall<'_> {
                 self.point.database
             )));
         }
-        if let Some(why) = self.judge_lags() {
+        if let Some(why) = self.judge_order().or_else(|| self.judge_lags()) {
             return Err(Error::conflict(format!(
                 "Cannot restore database '{}' exactly to that time: {why}. Leave out the property exact",
                 self.point.database
@@ -350,6 +350,16 @@ impl Shortfall<'_> {
             ));
         }
         Ok(Some(format!("skipped the point {span}, because a wrong clock gave its times; {remedy}")))
+    }
+
+    /// The warning for a snapshot that only its date makes the newest, as after a clock that was ahead for days.
+    fn judge_order(&self) -> Option<String> {
+        let later = self.database.later_but_dated_earlier(self.point).filter(|_| !self.point.misdated)?;
+        let (label, own) = (later.snapshot.label(), self.point.snapshot.label());
+        Some(format!(
+            "snapshot {label} was taken after {own}, but has an earlier date, because the clock went back; \
+             \"from_snapshot\" = \"{label}\" restores it"
+        ))
     }
 
     /// The time of the last commit to a requested table that was made by the requested time, but is dated in the future.

@@ -101,7 +101,12 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         | Command::Verify { .. }
         | Command::Resilience { .. }
         | Command::RestoreGlobal { .. }
-        | Command::Undo(UndoChange::CommitOverwrite(_) | UndoChange::Attach { .. } | UndoChange::Detached { .. }) => {
+        | Command::Undo(
+            UndoChange::CommitOverwrite(_)
+            | UndoChange::Attach { .. }
+            | UndoChange::Detached { .. }
+            | UndoChange::MarkersStored { .. },
+        ) => {
             return None;
         }
     })

@@ -1,6 +1,7 @@
 //! Past states, floors and archive progress, against states remembered along the way.
 
 mod clock_steps;
+mod corrections;
 
 use super::*;
 use crate::apply::fixtures::Sample;

@@ -1,6 +1,7 @@
 //! Follows the leader's clock, and gives changes and backups their times.
 
 use crate::catalog::clock::{MAX_SKEW_MS, Redating, Step, Verdict};
+use crate::catalog::corrections::Correction;
 use crate::catalog::history::Journal;
 use crate::catalog::job::BackupState;
 use crate::feature_version::{COMPARISONS, RECOVERY_POINTS};
@@ -18,18 +19,26 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
         match state.history.clock.read(now_ms) {
             Verdict::Valid => {}
             Verdict::Corrected(redating) => {
-                state.history.clock.ids_while_behind = state.next_id..state.next_id;
+                let first_id = first_id_after_step(state);
+                state.history.clock.ids_while_behind = first_id..first_id;
                 redate_history(state, &redating, now_ms);
                 redate_backups(state, &redating);
+                let clock = &state.history.clock;
+                if !clock.is_partial {
+                    let right_until_ms = Some(clock.read_ms.max(clock.issued_ms));
+                    remember(state, Correction { corrected_ms: now_ms, ids: 0..first_id, right_until_ms });
+                }
             }
             Verdict::SetBack(redating) => {
-                state.history.clock.ids_while_behind = state.next_id..state.next_id;
+                let first_id = first_id_after_step(state);
+                state.history.clock.ids_while_behind = first_id..first_id;
                 redate_backups(state, &redating);
             }
             Verdict::Returned => {
-                let clock = &mut state.history.clock;
-                if clock.correction.is_some_and(|step| step.to_ms == now_ms) {
-                    clock.ids_while_behind.end = state.next_id;
+                if state.history.clock.correction.is_some_and(|step| step.to_ms == now_ms) {
+                    state.history.clock.ids_while_behind.end = first_id_after_step(state);
+                    let ids = state.history.clock.ids_while_behind.clone();
+                    remember(state, Correction { corrected_ms: now_ms, ids, right_until_ms: None });
                 }
                 state.history.began_ms = now_ms;
             }
@@ -39,6 +48,20 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
         restart(state, now_ms, WENT_BACK);
     }
     state.history.clock_ms = state.history.clock_ms.max(now_ms);
+}
+
+/// The step takes an id itself. A global snapshot takes none, so those before and after it could otherwise have the same one.
+fn first_id_after_step(state: &mut State) -> u64 {
+    if state.rules >= COMPARISONS {
+        state.take_id();
+    }
+    state.next_id
+}
+
+fn remember(state: &mut State, correction: Correction) {
+    if state.rules >= COMPARISONS {
+        state.history.corrections.add(correction);
+    }
 }
 
 /// Records a step that the leader has seen. The command's stamp has already dealt with a step of over ten minutes, and with

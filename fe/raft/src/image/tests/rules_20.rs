@@ -1,5 +1,5 @@
 //! The golden image of feature version 20: a standby's comparisons, the rotation of scheduled drills, an account's default
-//! variables, a table's origin, and a lag of the clock.
+//! variables, a table's origin, and a correction and a lag of the clock.
 
 use super::migrations::sample_with_standby;
 use super::*;
@@ -30,10 +30,11 @@ fn sample_with_comparisons() -> State {
     apply(&mut state, &dialect.at(710)).into_result().unwrap();
     let table = *state.databases[&db].tables.keys().next().unwrap();
     state.resilience.table_origins.insert(table, u64::MAX - 1);
-    for now_ms in [30_000, 300_000, 170_000, 400_000] {
+    for now_ms in [29_000, 9_000_000, 30_000, 300_000, 170_000, 400_000] {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
     }
+    apply(&mut state, &Command::Undo(UndoChange::MarkersStored { repository, round: 1 })).into_result().unwrap();
     state
 }
 
@@ -51,6 +52,8 @@ fn images_of_rules_20_are_read() {
         state.history.clock().lags(),
         [Lag::late(50_000, 300_000, 250_000), Lag::early(170_000, 400_000, 100_000)]
     );
+    let (corrections, repository) = (state.history.corrections(), state.repository("r").unwrap().id);
+    assert_eq!((corrections.all()[0].corrected_ms, corrections.unmarked_in(repository)), (30_000, &[][..]));
     assert_eq!(state, sample_with_comparisons());
 }
 

@@ -1,0 +1,86 @@
+//! What the log remembers of a corrected clock, until every repository has its markers.
+
+use super::*;
+use crate::apply::fixtures::new_repository;
+use crate::catalog::copy::{CopyResult, CopySpec};
+use crate::catalog::corrections::LOG_ID;
+use crate::command::{CopyEnd, Extension};
+use coffer_proto::ids::RepositoryId;
+
+fn readings(sample: &mut Sample, hours: &[u64]) {
+    hours.iter().for_each(|hour| expire(sample, hour * HOUR));
+}
+
+fn lacks(sample: &Sample, repository: RepositoryId) -> usize {
+    sample.state.history.corrections().unmarked_in(repository).len()
+}
+
+fn mark(sample: &mut Sample, repository: RepositoryId) {
+    let round = sample.state.history.corrections().round();
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round }));
+}
+
+#[test]
+fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged() {
+    let mut sample = started();
+    let repository = sample.repository;
+    readings(&mut sample, &[105, 100, 1_000]);
+    assert_eq!((sample.state.history.clock().correction, lacks(&sample, repository)), (None, 1));
+    let round = sample.state.history.corrections().round();
+    readings(&mut sample, &[2_000, 1_000]);
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round }));
+    assert_eq!(lacks(&sample, repository), 2);
+    mark(&mut sample, repository);
+    let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
+    assert_eq!([repository, added].map(|id| lacks(&sample, id)), [0, 2]);
+}
+
+#[test]
+fn a_step_that_proves_nothing_or_precedes_version_20_is_not_remembered() {
+    for (rules, hours) in [(20, &[90][..]), (20, &[200, 199]), (19, &[105, 100])] {
+        let mut sample = started();
+        sample.state.rules = rules;
+        readings(&mut sample, hours);
+        assert_eq!(lacks(&sample, sample.repository), 0, "{hours:?}");
+    }
+}
+
+/// A global snapshot has the cluster's next id as its log id.
+#[test]
+fn the_ids_of_a_correction_tell_the_snapshots_under_the_wrong_clock_from_later_ones() {
+    for wrong_hour in [105, 95] {
+        let mut sample = started();
+        assert!(!sample.state.needs_log_ids());
+        let before = sample.state.next_id;
+        readings(&mut sample, &[wrong_hour]);
+        let during = sample.state.next_id;
+        assert_eq!(sample.state.needs_log_ids(), wrong_hour < 100);
+        readings(&mut sample, &[100]);
+        let (after, job) = (sample.state.next_id, sample.backup());
+        assert_eq!(sample.state.backups[&job].db_properties[LOG_ID], job.to_string());
+        let correction = &sample.state.history.corrections().all()[0];
+        let is_suspect = [before, during, after, job.0].map(|id| correction.ids.contains(&id));
+        assert_eq!(is_suspect, [wrong_hour > 100, true, false, false]);
+        assert_eq!(correction.right_until_ms, (wrong_hour > 100).then_some(START));
+    }
+}
+
+#[test]
+fn a_copy_that_may_not_have_brought_the_markers_makes_them_due_in_its_target() {
+    for (was_marked, is_finished) in [(true, true), (false, true), (true, false)] {
+        let mut sample = started();
+        let target = RepositoryId(sample.create(&Command::CreateRepository(new_repository("target"))));
+        let source = sample.repository;
+        readings(&mut sample, &[105, 100]);
+        mark(&mut sample, target);
+        if was_marked {
+            mark(&mut sample, source);
+        }
+        let spec = CopySpec { source, target, timeout_s: 60, ..CopySpec::default() };
+        let job = JobId(sample.create(&Extension::CreateCopy(spec).at(START)));
+        mark(&mut sample, source);
+        let end = CopyEnd { result: is_finished.then(CopyResult::default), ..CopyEnd::default() };
+        sample.ok(&Extension::EndCopy { job, end }.at(START));
+        assert_eq!(lacks(&sample, target) == 0, was_marked && is_finished);
+    }
+}
