@@ -99,6 +99,15 @@ impl RecoveryPoints {
         self.databases.values()
     }
 
+    /// The last whole snapshot of the same name and cluster that was taken after the snapshot of `point`, but has an earlier
+    /// date. So the clock went back between the two, and no marker says which date is wrong.
+    pub fn later_but_dated_earlier(&self, point: &RecoveryPoint) -> Option<&RecoveryPoint> {
+        let named = self.of_cluster(&point.cluster_id).flat_map(DatabasePoints::points);
+        let later = named.filter(|one| one.log_id > point.log_id && one.database == point.database);
+        let whole = later.filter(|one| !one.is_range() && !one.partial && !one.misdated && !point.misdated);
+        whole.filter(|one| one.snapshot.timestamp() < point.snapshot.timestamp()).max_by_key(|one| one.log_id)
+    }
+
     /// The database with this id in this cluster.
     pub fn database(&self, cluster_id: &str, database_id: u64) -> Option<&DatabasePoints> {
         self.databases.get(&(cluster_id.to_owned(), database_id))
@@ -130,14 +139,6 @@ impl DatabasePoints {
     /// The periods in which the source cluster's clock may have been wrong, as far as the repository has recorded them.
     pub fn lags(&self) -> impl Iterator<Item = &Lag> {
         self.segments.iter().flat_map(|one| &one.lags).chain(&*self.cluster_lags)
-    }
-
-    /// The last whole snapshot that was taken after the snapshot `point`, but has an earlier date. So the clock went back
-    /// between the two, and no marker says which date is wrong.
-    pub fn later_but_dated_earlier(&self, point: &RecoveryPoint) -> Option<&RecoveryPoint> {
-        let whole = self.points.iter().filter(|one| !one.is_range() && !one.partial && !one.misdated);
-        let rivals = whole.filter(|one| one.database == point.database && one.log_id > point.log_id);
-        rivals.filter(|one| !point.is_range() && one.start_ms < point.start_ms).max_by_key(|one| one.log_id)
     }
 
     /// Whether a drill has found wrong rows in any of its snapshots.

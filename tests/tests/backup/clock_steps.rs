@@ -118,11 +118,48 @@ async fn another_cluster_learns_of_a_small_step_back_after_the_only_database_was
     check_restore_warns(&db, &other, &moment).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_warns_of_wrong_times_that_had_passed_when_a_large_error_was_corrected() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    db.start_archive("1 SECOND").await?;
+    let time = db.moment().await?.time;
+    clock.lead_by(&site, 720).await?;
+    db.load("t", 1).await?;
+    let moment = Moment { time, rows: db.moment().await?.rows };
+    // Steps of under ten minutes stand for the time that passes.
+    for seconds in [1_000, 1_500, 1_900] {
+        clock.lead_by(&site, seconds).await?;
+        db.load("t", 1).await?;
+    }
+    db.wait_for_archive().await?;
+    clock.lead_by(&site, 1_900 - 720).await?;
+    db.load("t", 1).await?;
+    check_restore_warns(&db, &site, &moment).await?;
+    eventually("the repository has the lag", TIMEOUT, || async {
+        ensure!(!db.files("archive/misdated/lags").is_empty(), "it has none");
+        Ok(())
+    })
+    .await
+}
+
 /// Waits until the statement does, or does not, report that a marker is missing.
 async fn check_reports(site: &Site, show: &str, is_expected: bool) -> Outcome {
     eventually(show, TIMEOUT, || async {
         let text = site.cluster.sql().table(show).await?.concat().concat();
         ensure!(text.contains("cannot record that the leader's clock") == is_expected, "{text}");
+        Ok(())
+    })
+    .await
+}
+
+/// Waits until the snapshots with these labels have a marker each, and no others.
+async fn check_markers(db: &Database<'_>, expected: &[&str]) -> Outcome {
+    eventually("the backups under the wrong clock have markers", TIMEOUT, || async {
+        let markers = db.files("archive/misdated/snapshots");
+        let labels = Vec::from_iter(markers.iter().filter_map(|path| path.parent()?.file_name()));
+        ensure!(labels == expected, "{markers:?}");
         Ok(())
     })
     .await
@@ -144,6 +181,9 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     clock.lead_by(&site, 0).await?;
     check_reports(&site, "SHOW PROC '/problems'", true).await?;
     assert!(!sees_lead().await?);
+    db.run("COPY SNAPSHOT ahead FROM d TO offsite PROPERTIES ('wait' = 'true')").await?;
+    std::fs::remove_file(copy.root().join("archive/misdated/snapshots"))?;
+    check_markers(&copy, &["ahead"]).await?;
 
     clock.lead_by(&site, 3_600).await?;
     db.run("BACKUP GLOBAL SNAPSHOT global_later TO d").await?;
@@ -152,25 +192,34 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     db.load("t", 1).await?;
     site.cluster.crash(&site.cluster.frontend().name).await?;
     check_reports(&site, "SHOW PROC '/problems'", true).await?;
-    db.run("COPY REPOSITORY d TO offsite PROPERTIES ('wait' = 'true')").await?;
     let mut sql = db.sql();
     sql.run("DROP REPOSITORY d").await?;
     assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("cannot record that the leader's clock"));
     db.run(&db.create_repository).await?;
+    let problems = sql.table("SHOW PROC '/problems'").await?;
+    let is_about_clock = |row: &Vec<String>| row.contains(&"repository d".to_owned()) && row.concat().contains("clock");
+    assert!(problems.iter().any(is_about_clock), "{problems:?}");
     check_reports(&site, "SHOW PROC '/problems'", true).await?;
 
     std::fs::remove_file(&obstacle)?;
-    std::fs::remove_file(copy.root().join("archive/misdated/snapshots"))?;
     check_reports(&site, "SHOW PROC '/problems'", false).await?;
-    for one in [&db, &copy] {
-        eventually("only the backups under the wrong clock have markers", TIMEOUT, || async {
-            let markers = one.files("archive/misdated/snapshots");
-            let labels = Vec::from_iter(markers.iter().filter_map(|path| path.parent()?.file_name()));
-            ensure!(labels == ["ahead", "global_ahead"], "{markers:?}");
-            Ok(())
-        })
-        .await?;
+    check_markers(&db, &["ahead", "global_ahead"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_dismissal_covers_all_corrections_so_far() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    db.load("t", 1).await?;
+    clock.lead_by(&site, 7_200).await?;
+    db.load_and_back_up("ahead").await?;
+    for seconds in [0, 3_600, 0] {
+        clock.lead_by(&site, seconds).await?;
+        db.load("t", 1).await?;
+        check_markers(&db, &["ahead"]).await?;
     }
+    db.run("DISMISS MISDATED MARKERS ON d").await?;
+    assert_eq!(db.sql().query("SHOW RECOVERY POINTS ON d").await?[0].get("State"), "RESTORABLE");
     Ok(())
 }
 
@@ -179,6 +228,7 @@ async fn a_restore_names_the_later_backup_if_the_clock_went_back_for_good() -> O
     let (clock, site) = FakeClock::start().await?;
     let mut db = site.database("d").await?;
     db.load_and_back_up("ahead").await?;
+    db.run("BACKUP GLOBAL SNAPSHOT global_ahead TO d").await?;
     // The log has seen no jump that this step undoes, so it cannot tell which of the two times is right.
     clock.set("-7200")?;
     eventually("the clock has gone back", TIMEOUT, || async {
@@ -187,11 +237,18 @@ async fn a_restore_names_the_later_backup_if_the_clock_went_back_for_good() -> O
         Ok(())
     })
     .await?;
-    db.load_and_back_up("later").await?;
+    for statement in ["DROP DATABASE d FORCE", "CREATE DATABASE d"] {
+        site.cluster.sql().run(statement).await?;
+    }
+    db.create_table("t", "DUPLICATE").await?;
+    db.run("BACKUP SNAPSHOT d.later TO d PROPERTIES ('wait' = 'true')").await?;
+    db.run("BACKUP GLOBAL SNAPSHOT global_later TO d").await?;
 
     let other = site.peer().await?;
     let mut sql = other.cluster.sql();
     sql.run(&db.create_repository.replace("CREATE ", "CREATE READ ONLY ")).await?;
+    let plan = sql.table("EXPLAIN RESTORE ALL DATABASES FROM d").await?;
+    assert!(plan.iter().any(|row| row.concat().contains("global_laterit is skipped")), "{plan:?}");
     sql.run("RESTORE DATABASE d FROM d PROPERTIES ('replication_num' = '1')").await?;
     let warnings = sql.table("SHOW WARNINGS").await?.concat().concat();
     assert!(warnings.contains("snapshot later was taken after ahead"), "{warnings}");

@@ -47,7 +47,7 @@ pub(super) fn next(state: &State, schedule: &Schedule, db: DbId, archive: &Archi
     let previous = archive.segment.as_ref().map(segments::last_record).transpose()?;
     let empty = |anchor| {
         let mut record = Record::after(previous, segments::head(state, schedule, db, anchor)?);
-        record.lags = state.history.clock().lags().to_vec();
+        record.lags = state.history.clock().repository_lags();
         Ok::<_, Error>(Batch {
             record,
             spans: BTreeMap::new(),

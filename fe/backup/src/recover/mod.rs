@@ -357,6 +357,11 @@ fn wrong_dates(
             "its list of databases is dated in the future, and may lack later ones; give an AS OF time",
         ));
     }
+    let global = cluster.global.as_ref().and_then(|(global, _)| points.iter().find(|one| one.snapshot == global.id));
+    if let Some(later) = global.and_then(|global| points.later_but_dated_earlier(global)) {
+        let detail = "it is skipped, although it was taken later, because the clock went back; RESTORE GLOBAL SNAPSHOT applies it";
+        found.push(change("WARNING", "SNAPSHOT", later.snapshot.label(), detail));
+    }
     for all in points.databases().map(DatabasePoints::points) {
         let Some(last) = all.iter().rfind(|one| one.misdated && one.cluster_id == cluster.id) else { continue };
         let (label, may_be_newer) = (last.snapshot.label(), last.corrected_ms.is_none_or(|ms| ms > listed_ms));
@@ -379,8 +384,9 @@ fn wrong_dates(
 fn doubt_about_lags(cluster: &Cluster<'_>, listing: &Listing, options: &Options) -> Option<Change> {
     let is_own = |one: &&DatabasePoints| one.points().first().is_some_and(|point| point.cluster_id == cluster.id);
     let stored = listing.points.databases().filter(is_own).flat_map(DatabasePoints::lags);
-    let logged = listing.state.history.clock().lags().iter().filter(|_| listing.state.cluster_id == cluster.id);
-    let lags = Vec::from_iter(BTreeSet::from_iter(stored.chain(logged).copied()));
+    let logged =
+        listing.state.history.clock().repository_lags().into_iter().filter(|_| listing.state.cluster_id == cluster.id);
+    let lags = Vec::from_iter(BTreeSet::from_iter(stored.copied().chain(logged)));
     let why = shortfall::lag_warning(&lags, options.until_ms?)?;
     let detail = format!("its databases and accounts may be those of another time, because {why}");
     Some(change(if options.is_exact { FAIL } else { "WARNING" }, "CLUSTER", cluster.id, detail))

@@ -29,13 +29,13 @@ impl Duty for LagMarkers {
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Key>) {
         let writable = state.repositories.values().filter(|one| !one.read_only);
-        start_due(state.history.clock().lags(), writable.map(|one| one.id), plan);
+        start_due(&state.history.clock().repository_lags(), writable.map(|one| one.id), plan);
     }
 
     async fn run(self, (id, _): Key, _: u64) -> Result<()> {
         let Self(context) = self;
         let (cluster_id, lags) =
-            context.meta.view(|state| (state.cluster_id.clone(), state.history.clock().lags().to_vec()));
+            context.meta.view(|state| (state.cluster_id.clone(), state.history.clock().repository_lags()));
         let repository = context.repository(id)?;
         let storing = async { context.open(&repository).await?.store_lags(&cluster_id, &lags).await };
         let stored = within("the repository", storing.boxed()).await;

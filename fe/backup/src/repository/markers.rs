@@ -15,7 +15,7 @@ pub(super) const BACKOFF: Policy = Policy { attempts: u32::MAX, first_ms: 1_000,
 pub fn marker_error(context: &Context, state: &State, repository: &Repository) -> Option<Error> {
     let kinds = [
         (ClockMarkers::Misdated, Dating::by_log(state).may_lack_markers(repository)),
-        (ClockMarkers::Lags, !repository.read_only && !state.history.clock().lags().is_empty()),
+        (ClockMarkers::Lags, !repository.read_only && !state.history.clock().repository_lags().is_empty()),
     ];
     let known = context.state_of(repository.id);
     let error = kinds.into_iter().filter(|(_, is_due)| *is_due).find_map(|(kind, _)| known.marker_error(kind))?;

@@ -2,7 +2,7 @@
 //!
 //! A repository is listed when the clock is corrected, and again whenever a backup from before the correction has ended. The
 //! last listing follows when the log stops treating the correction as recent, so that it sees every write that was in
-//! flight. Only its success is logged.
+//! flight.
 
 use super::markers;
 use super::points::{self, READ_TIMEOUT};
@@ -43,8 +43,8 @@ pub(crate) struct Occasion {
     recent_ms: Option<u64>,
     /// The running backups to the repository that began under a wrong clock.
     misdated_backups: usize,
-    /// For the last listing, the round to log.
-    last_round: Option<u64>,
+    /// It changes with each correction, and with each copy that may have brought misdated backups.
+    round: u64,
 }
 
 impl Occasion {
@@ -52,8 +52,7 @@ impl Occasion {
         let (dating, recent_ms) = (Dating::at(state, now_ms), state.history.clock().correction.map(|step| step.to_ms));
         let running = state.backups.values().filter(|job| job.repository == repository.id && !job.state.is_over());
         let misdated_backups = running.filter(|job| dating.of_running_backup(job).is_wrong).count();
-        let last_round = (recent_ms.is_none() && misdated_backups == 0).then(|| state.history.corrections().round());
-        Occasion { repository: repository.id, recent_ms, misdated_backups, last_round }
+        Occasion { repository: repository.id, recent_ms, misdated_backups, round: state.history.corrections().round() }
     }
 }
 
@@ -107,11 +106,13 @@ impl Duty for MisdatedMarkers {
     }
 
     async fn run(self, occasion: Occasion, _: u64) -> Result<()> {
-        let (repository, stored) = (occasion.repository, self.store(occasion).await);
+        let (Occasion { repository, round, .. }, stored) = (occasion, self.store(occasion).await);
         self.context.state_of(repository).record_markers(ClockMarkers::Misdated, &stored);
         stored?;
-        if let Some(round) = occasion.last_round {
-            self.context.meta.propose(Command::Undo(UndoChange::MarkersStored { repository, round })).await?;
+        let is_remembered = self.context.meta.view(|state| !state.history.corrections().is_empty());
+        if is_remembered && occasion.misdated_backups == 0 {
+            let stored = UndoChange::MarkersStored { repository, round, is_final: occasion.recent_ms.is_none() };
+            self.context.meta.propose(Command::Undo(stored)).await?;
         }
         Ok(())
     }

@@ -22,7 +22,11 @@ pub async fn dismiss(context: &Context, name: &str, label: Option<&str>) -> Resu
     {
         return Err(Error::not_found(format!("Repository {name} has no snapshot {label}; see SHOW RECOVERY POINTS")));
     }
-    let points = points::list(context, &repository, None).boxed().await?.points;
+    let mut points = points::list(context, &repository, None).boxed().await?.points;
+    // That listing may have marked the same backups for a later correction.
+    if within_more("the repository", READ_TIMEOUT, listing.open.dismiss_markers(label).boxed()).await? > 0 {
+        points = points::list(context, &repository, None).boxed().await?.points;
+    }
     let left =
         points.iter().filter(|one| one.misdated && label.is_none_or(|label| one.snapshot.label() == label)).count();
     let warning =

@@ -63,7 +63,7 @@ pub struct Clock {
     pub setback: Option<Step>,
     /// The ids that were issued between the latest step back and the return from it.
     pub ids_while_behind: Range<u64>,
-    /// The errors that are too small for a step. Empty before feature version 20.
+    /// The errors that get no markers. Empty before feature version 20.
     #[serde(default, skip_serializing_if = "Lags::is_empty")]
     lags: Lags,
 }
@@ -150,6 +150,22 @@ impl Clock {
         self.lags.periods()
     }
 
+    /// The same for the times in repositories, which a correction cannot move.
+    pub fn repository_lags(&self) -> Vec<Lag> {
+        self.lags.in_repositories()
+    }
+
+    /// Markers cover only the wrong times that lie in the future at a correction. If the clock was ahead for longer than
+    /// its error, the earlier ones are a lag.
+    pub(crate) fn note_passed_times(&mut self, Redating { undone, step }: &Redating) {
+        if let Some(jump) = undone.first().filter(|jump| jump.to_ms < step.to_ms) {
+            // The time since the reading before hides part of the step.
+            let late_ms = step.size_ms() + 2 * TICK_MS;
+            let start_ms = jump.from_ms.max(jump.to_ms.saturating_sub(late_ms));
+            self.lags.note_redated(Lag::late(start_ms, step.to_ms, late_ms));
+        }
+    }
+
     /// Whether the leader should log its time, because it shows a lag that the log does not know.
     pub fn has_unknown_lag(&self, now_ms: u64) -> bool {
         self.lags.lacks(self.read_ms, now_ms)
@@ -175,6 +191,16 @@ impl Clock {
             self.lags.forget_after(now_ms);
         } else if !self.is_unused() {
             self.lags.note(self.read_ms, self.issued_ms, now_ms);
+        }
+    }
+
+    /// Call it after [`Clock::read`], with the highest reading from before that.
+    pub(crate) fn note_large_step(&mut self, from_ms: u64, to_ms: u64) {
+        let is_correction = !self.is_partial && self.correction == Some(Step { from_ms, to_ms });
+        if to_ms > from_ms + MAX_SKEW_MS {
+            self.lags.note_jump(from_ms, to_ms, is_correction);
+        } else if from_ms > to_ms + MAX_SKEW_MS && !is_correction {
+            self.lags.note_setback(from_ms, to_ms);
         }
     }
 

@@ -24,14 +24,22 @@ pub struct Correction {
     pub right_until_ms: Option<u64>,
 }
 
+/// A repository has all the markers that were due when it was listed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Marked {
+    /// The cluster's next id when that was first logged.
+    next_id: u64,
+    /// Whether no write from under a wrong clock could still be in flight.
+    is_final: bool,
+}
+
 /// Empty before feature version 20.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Corrections {
     /// Oldest first.
     all: Vec<Correction>,
-    /// The repositories that have all their markers, each with the cluster's next id when that was logged.
-    marked: BTreeMap<RepositoryId, u64>,
+    marked: BTreeMap<RepositoryId, Marked>,
     /// Grows whenever more markers may be due, so that the result of an earlier listing does not count.
     round: u64,
 }
@@ -48,7 +56,12 @@ impl Corrections {
 
     /// Those for which the repository may lack markers. A new repository may be an old one under another name, so it lacks all.
     pub fn unmarked_in(&self, repository: RepositoryId) -> &[Correction] {
-        if self.marked.contains_key(&repository) { &[] } else { &self.all }
+        if self.marked.get(&repository).is_some_and(|marked| marked.is_final) { &[] } else { &self.all }
+    }
+
+    /// Whether the repository has yet to get its markers for the first time.
+    pub fn is_unchecked(&self, repository: RepositoryId) -> bool {
+        !self.is_empty() && !self.marked.contains_key(&repository)
     }
 
     /// For [`UndoChange::MarkersStored`](crate::command::UndoChange::MarkersStored). Read it before the listing.
@@ -63,9 +76,9 @@ impl Corrections {
         self.round += 1;
     }
 
-    pub(crate) fn note_marked(&mut self, repository: RepositoryId, round: u64, next_id: u64) {
+    pub(crate) fn note_marked(&mut self, repository: RepositoryId, round: u64, is_final: bool, next_id: u64) {
         if round == self.round && !self.is_empty() {
-            self.marked.entry(repository).or_insert(next_id);
+            self.marked.entry(repository).or_insert(Marked { next_id, is_final }).is_final |= is_final;
         }
     }
 
@@ -76,7 +89,7 @@ impl Corrections {
     /// A copy brings the source's markers last. If the source had none, or the job stopped early and no schedule repeats it,
     /// the target may have misdated backups without markers.
     pub(crate) fn note_ended_copy(&mut self, job: &CopyJob) {
-        let had_markers = self.marked.get(&job.spec.source).is_some_and(|next_id| *next_id <= job.id.0);
+        let had_markers = self.marked.get(&job.spec.source).is_some_and(|marked| marked.next_id <= job.id.0);
         let brings_markers = had_markers && (job.result.is_some() || job.spec.schedule.is_some());
         if !brings_markers && !self.is_empty() {
             self.marked.remove(&job.spec.target);

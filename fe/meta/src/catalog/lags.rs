@@ -1,4 +1,4 @@
-//! Notes the periods in which the leader's clock may have been wrong by under ten minutes; see `docs/design/clock.md`.
+//! Notes the periods in which the leader's clock may have been wrong, and no marker says so; see `docs/design/clock.md`.
 //!
 //! The log sees only readings. A step back is certain, but does not tell whether the clock was wrong before or after it.
 //! A step forward looks like an outage. So the times between a step back and a *gap*, in either order, are in doubt.
@@ -46,6 +46,18 @@ struct StepBack {
     seen_ms: u64,
 }
 
+/// Steps back of over ten minutes, each within a day of the one before, after which the clock may be behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Setbacks {
+    /// The lowest reading after them.
+    start_ms: u64,
+    /// The reading after the last one.
+    last_ms: u64,
+    size_ms: u64,
+    /// The sum of the jumps since.
+    jumps_ms: u64,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lags {
     /// Oldest first.
@@ -54,6 +66,11 @@ pub(super) struct Lags {
     gaps: Vec<Gap>,
     /// The steps back that can still be paired, oldest first. They are paired once they add up to over a minute.
     steps_back: Vec<StepBack>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    setbacks: Option<Setbacks>,
+    /// The periods whose times a correction has moved in the journals, but cannot move in the repositories. Oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    redated: Vec<Lag>,
 }
 
 impl Lags {
@@ -63,6 +80,14 @@ impl Lags {
 
     pub(super) fn periods(&self) -> &[Lag] {
         &self.periods
+    }
+
+    pub(super) fn in_repositories(&self) -> Vec<Lag> {
+        [&self.redated[..], &self.periods].concat()
+    }
+
+    pub(super) fn note_redated(&mut self, lag: Lag) {
+        add_to(&mut self.redated, lag);
     }
 
     /// Whether `now_ms` is behind the highest reading, and no lag covers it yet.
@@ -124,6 +149,34 @@ impl Lags {
         }
     }
 
+    /// Notes a step back of over ten minutes that is not known to be a correction.
+    pub(super) fn note_setback(&mut self, from_ms: u64, to_ms: u64) {
+        let first = Setbacks { start_ms: to_ms, last_ms: to_ms, size_ms: 0, jumps_ms: 0 };
+        let known = self.setbacks_before(from_ms).unwrap_or(first);
+        let (start_ms, size_ms) = (known.start_ms.min(to_ms), known.size_ms + (from_ms - to_ms));
+        self.setbacks = Some(Setbacks { start_ms, last_ms: to_ms, size_ms, ..known });
+    }
+
+    /// A jump after setbacks may have corrected them, even if a restart has added to its size. Unless it `is_correction`, so that
+    /// markers say which times are wrong, all times between are in doubt.
+    pub(super) fn note_jump(&mut self, from_ms: u64, to_ms: u64, is_correction: bool) {
+        let Some(mut known) = self.setbacks_before(from_ms) else { return };
+        if is_correction {
+            let left_ms = known.size_ms.saturating_sub(to_ms - from_ms);
+            known.size_ms = if left_ms > 2 * TICK_MS + known.size_ms / 100 { left_ms } else { 0 };
+        } else {
+            known.jumps_ms += to_ms - from_ms;
+            let early_ms = known.jumps_ms.min(known.size_ms + 2 * TICK_MS);
+            self.add(Lag::early(known.start_ms, to_ms.min(from_ms + TICK_MS + early_ms), early_ms));
+        }
+        self.setbacks = Some(known).filter(|known| known.size_ms > 0);
+    }
+
+    /// Takes the setbacks, if a step from the reading `from_ms` can be paired with them.
+    fn setbacks_before(&mut self, from_ms: u64) -> Option<Setbacks> {
+        self.setbacks.take().filter(|known| from_ms < known.last_ms + known.jumps_ms + PAIRING_MS)
+    }
+
     /// Forgets the times that a step back of over ten minutes to `now_ms` has undone.
     pub(super) fn forget_after(&mut self, now_ms: u64) {
         self.periods.retain(|lag| lag.start_ms <= now_ms);
@@ -171,11 +224,15 @@ impl Lags {
     }
 
     fn add(&mut self, lag: Lag) {
-        let joined = self.periods.extract_if(.., |other| other.overlaps(&lag)).fold(lag, Lag::merge);
-        self.periods.push(joined);
-        if self.periods.len() > MAX_LAGS {
-            let oldest = self.periods.remove(0);
-            self.periods[0] = self.periods[0].merge(oldest);
-        }
+        add_to(&mut self.periods, lag);
+    }
+}
+
+fn add_to(periods: &mut Vec<Lag>, lag: Lag) {
+    let joined = periods.extract_if(.., |other| other.overlaps(&lag)).fold(lag, Lag::merge);
+    periods.push(joined);
+    if periods.len() > MAX_LAGS {
+        let oldest = periods.remove(0);
+        periods[0] = periods[0].merge(oldest);
     }
 }

@@ -59,5 +59,7 @@ pub enum UndoChange {
     MarkersStored {
         repository: RepositoryId,
         round: u64,
+        /// Whether no further listing is needed.
+        is_final: bool,
     },
 }

@@ -182,6 +182,7 @@ impl Search<'_> {
             repository: self.listing.repository.id,
             database,
             point: &found.point,
+            later: self.listing.points.later_but_dated_earlier(&found.point),
             archived: found.archived.as_ref(),
             objects: self.objects,
             until_ms: self.until_ms,

@@ -29,6 +29,8 @@ pub(super) struct Shortfall<'a> {
     pub(super) repository: RepositoryId,
     pub(super) database: &'a DatabasePoints,
     pub(super) point: &'a RecoveryPoint,
+    /// See [`coffer_repo::points::RecoveryPoints::later_but_dated_earlier`].
+    pub(super) later: Option<&'a RecoveryPoint>,
     pub(super) archived: Option<&'a Located>,
     pub(super) objects: &'a Objects,
     pub(super) until_ms: Option<u64>,
@@ -354,8 +356,7 @@ impl Shortfall<'_> {
 
     /// The warning for a snapshot that only its date makes the newest, as after a clock that was ahead for days.
     fn judge_order(&self) -> Option<String> {
-        let later = self.database.later_but_dated_earlier(self.point).filter(|_| !self.point.misdated)?;
-        let (label, own) = (later.snapshot.label(), self.point.snapshot.label());
+        let (label, own) = (self.later?.snapshot.label(), self.point.snapshot.label());
         Some(format!(
             "snapshot {label} was taken after {own}, but has an earlier date, because the clock went back; \
              \"from_snapshot\" = \"{label}\" restores it"
@@ -375,8 +376,8 @@ impl Shortfall<'_> {
     fn judge_lags(&self) -> Option<String> {
         let names_change = |ms: u64| ms == self.at_ms() || self.own().is_some_and(|db| self.asked.names_change(db, ms));
         let until_ms = self.until_ms.filter(|ms| !(self.has_fraction && names_change(*ms)))?;
-        let own = self.own().into_iter().flat_map(|_| self.asked.history.clock().lags());
-        lag_warning(&Vec::from_iter(self.database.lags().chain(own).copied()), until_ms)
+        let own = self.own().into_iter().flat_map(|_| self.asked.history.clock().repository_lags());
+        lag_warning(&Vec::from_iter(self.database.lags().copied().chain(own)), until_ms)
     }
 
     fn dating(&self) -> Dating<'_> {

@@ -85,6 +85,9 @@ pub(super) fn of(scene: Scene<'_>, culprit: &Culprit, symptoms: &[Symptom]) -> W
         Culprit::Backups(_) => ("BACKUPS", databases(scene, symptoms), text.to_owned()),
         Culprit::Standby(_) => ("STANDBY", format!("standby of {}", databases(scene, symptoms)), text.to_owned()),
         Culprit::Clock => ("CLOCK", "clock".to_owned(), text.to_owned()),
+        Culprit::Unmarked(id) => {
+            ("CLOCK", repository(scene, *id), "Backups that a wrong clock dated may not be marked there yet".to_owned())
+        }
         Culprit::FailingNotification(name) | Culprit::OverflowedNotification(name) => {
             let hook = state.notifications.find(name);
             let text = match (culprit, hook.and_then(|hook| hook.error.as_ref())) {
@@ -125,6 +128,9 @@ fn advice(scene: Scene<'_>, culprit: &Culprit, cause: Option<Cause>) -> &'static
         Culprit::Standby(_) => "Start cofferctl migrate --follow, or remove the cause that it prints",
         Culprit::SlowPass(_) => "Make sure that the repository cannot get more bandwidth",
         Culprit::Clock => "Check the time on every frontend. If it is right, this ends within a day",
+        Culprit::Unmarked(_) => {
+            "Wait until the leader has listed it, and the backups from before the correction have ended"
+        }
         Culprit::FailingNotification(_) | Culprit::OverflowedNotification(_) => "Check the receiver",
         _ => of_cause(cause),
     }

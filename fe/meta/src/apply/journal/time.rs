@@ -12,6 +12,7 @@ const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 
 /// Records a reading of the leader's clock.
 pub(super) fn advance(state: &mut State, now_ms: u64) {
+    let before_ms = state.history.clock.read_ms;
     if state.rules >= COMPARISONS {
         state.history.clock.note_lag(now_ms);
     }
@@ -23,6 +24,9 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 state.history.clock.ids_while_behind = first_id..first_id;
                 redate_history(state, &redating, now_ms);
                 redate_backups(state, &redating);
+                if state.rules >= COMPARISONS {
+                    state.history.clock.note_passed_times(&redating);
+                }
                 let clock = &state.history.clock;
                 if !clock.is_partial {
                     let right_until_ms = Some(clock.read_ms.max(clock.issued_ms));
@@ -43,6 +47,9 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 state.history.began_ms = now_ms;
             }
         }
+    }
+    if state.rules >= COMPARISONS {
+        state.history.clock.note_large_step(before_ms, now_ms);
     }
     if state.history.began_ms == 0 || now_ms.saturating_add(MAX_SKEW_MS) < state.history.clock_ms {
         restart(state, now_ms, WENT_BACK);

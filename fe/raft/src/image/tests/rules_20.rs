@@ -34,7 +34,9 @@ fn sample_with_comparisons() -> State {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
     }
-    apply(&mut state, &Command::Undo(UndoChange::MarkersStored { repository, round: 1 })).into_result().unwrap();
+    apply(&mut state, &Command::Undo(UndoChange::MarkersStored { repository, round: 1, is_final: true }))
+        .into_result()
+        .unwrap();
     state
 }
 

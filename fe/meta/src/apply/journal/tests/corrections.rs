@@ -17,7 +17,7 @@ fn lacks(sample: &Sample, repository: RepositoryId) -> usize {
 
 fn mark(sample: &mut Sample, repository: RepositoryId) {
     let round = sample.state.history.corrections().round();
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
 }
 
 #[test]
@@ -28,8 +28,12 @@ fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged(
     assert_eq!((sample.state.history.clock().correction, lacks(&sample, repository)), (None, 1));
     let round = sample.state.history.corrections().round();
     readings(&mut sample, &[2_000, 1_000]);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
     assert_eq!(lacks(&sample, repository), 2);
+    let round = sample.state.history.corrections().round();
+    assert!(sample.state.history.corrections().is_unchecked(repository));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false }));
+    assert_eq!((sample.state.history.corrections().is_unchecked(repository), lacks(&sample, repository)), (false, 2));
     mark(&mut sample, repository);
     let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
     assert_eq!([repository, added].map(|id| lacks(&sample, id)), [0, 2]);
@@ -42,6 +46,26 @@ fn a_step_that_proves_nothing_or_precedes_version_20_is_not_remembered() {
         sample.state.rules = rules;
         readings(&mut sample, hours);
         assert_eq!(lacks(&sample, sample.repository), 0, "{hours:?}");
+    }
+}
+
+/// The clock is right at minute 6,000, and by the last reading again. In between, it dates a commit too early.
+#[test]
+fn a_clock_that_was_behind_leaves_a_lag_unless_it_leaves_a_correction() {
+    let cases = [
+        (&[5_881, 6_001][..], None),
+        (&[5_881, 6_007], Some(5_881)),
+        (&[5_941, 5_881, 6_001], Some(5_941)),
+        (&[5_941, 5_881, 5_941, 6_001], Some(5_941)),
+        (&[6_120, 5_941, 6_001], Some(5_941)),
+    ];
+    for (minutes, wrong_minute) in cases {
+        let mut sample = started();
+        minutes.iter().for_each(|minute| expire(&mut sample, minute * 60_000));
+        let advised = coffer_stdx::time::Lag::excluding_time(sample.state.history.clock().lags(), START - 60_000);
+        assert_eq!(advised.is_some(), wrong_minute.is_some(), "{minutes:?}");
+        assert!(advised.zip(wrong_minute).is_none_or(|(ms, minute)| ms < minute * 60_000), "{minutes:?}");
+        assert!(advised.is_some() || lacks(&sample, sample.repository) == 1);
     }
 }
 
