@@ -129,7 +129,7 @@ fn advice(scene: Scene<'_>, culprit: &Culprit, cause: Option<Cause>) -> &'static
         Culprit::SlowPass(_) => "Make sure that the repository cannot get more bandwidth",
         Culprit::Clock => "Check the time on every frontend. If it is right, this ends within a day",
         Culprit::Unmarked(_) => {
-            "Wait until the leader has listed it, and the backups from before the correction have ended"
+            "Check again in a few minutes, or when the backups that began under that clock have ended"
         }
         Culprit::FailingNotification(_) | Culprit::OverflowedNotification(_) => "Check the receiver",
         _ => of_cause(cause),
