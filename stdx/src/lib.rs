@@ -21,6 +21,7 @@ pub mod secret;
 mod shared_sync;
 pub mod shutdown;
 pub mod simulation;
+pub mod snapshot_keys;
 pub mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;

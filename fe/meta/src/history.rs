@@ -23,7 +23,7 @@ pub fn exact_time(ms: u64) -> String {
 }
 
 impl State {
-    /// Whether a new snapshot needs a [`LOG_ID`](crate::catalog::corrections::LOG_ID). Once the clock has gone back, dates no
+    /// Whether a new snapshot needs a [`LOG_ID`](coffer_stdx::snapshot_keys::LOG_ID). Once the clock has gone back, dates no
     /// longer give the order of snapshots.
     pub fn needs_log_ids(&self) -> bool {
         self.rules >= feature_version::COMPARISONS && self.history.clock.ids_while_behind.start > 0

@@ -2,16 +2,13 @@
 
 use crate::format::info::{Content, Origin, SnapshotInfo};
 use crate::format::summary::{LostPartitions, SnapshotSummary};
+use coffer_stdx::snapshot_keys::{FOR_MIGRATION, LOG_ID};
 use std::collections::BTreeMap;
 
 /// How the `cluster_id` of a native snapshot starts. The rest identifies the repository that it was taken from.
 pub const NATIVE_CLUSTER_PREFIX: &str = "native:";
 /// The entry of a snapshot's database properties that holds its [`LostPartitions`] as JSON.
 const LOST_PARTITIONS: &str = "_lost_partitions";
-/// The entry of a snapshot's database properties that marks it as a migration's.
-const FOR_MIGRATION: &str = "cofferctl.for_migration";
-/// The entry of a snapshot's database properties that says where in its cluster's log it was taken.
-const LOG_ID: &str = "cofferctl.log_id";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {

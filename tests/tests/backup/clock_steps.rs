@@ -28,12 +28,15 @@ impl FakeClock {
         Ok(coffer_stdx::fsx::write_durably(self.0.path(), offset.as_bytes())?)
     }
 
-    /// Returns once the frontend's clock is this far ahead.
-    async fn lead_by(&self, site: &Site, seconds: u64) -> Outcome {
-        self.set(&format!("+{seconds}"))?;
+    /// Returns once the frontend's clock is this far ahead, or behind if that is negative.
+    async fn lead_by(&self, site: &Site, seconds: i64) -> Outcome {
+        self.set(&format!("{seconds:+}"))?;
         eventually("the clock has stepped", TIMEOUT, || async {
             let shown: u64 = site.cluster.sql().scalar("SELECT unix_timestamp()").await?.parse()?;
-            ensure!(shown.abs_diff(coffer_stdx::time::now_ms() / 1_000 + seconds) < 20, "it shows {shown}");
+            ensure!(
+                shown.abs_diff((coffer_stdx::time::now_ms() / 1_000).saturating_add_signed(seconds)) < 20,
+                "it shows {shown}"
+            );
             Ok(())
         })
         .await
@@ -154,6 +157,16 @@ async fn check_reports(site: &Site, show: &str, is_expected: bool) -> Outcome {
     .await
 }
 
+/// Creates the repository, which cannot store its markers. It is reported at once, even before the first attempt has failed.
+async fn check_new_repository_is_reported(db: &Database<'_>, site: &Site) -> Outcome {
+    let mut sql = site.cluster.sql();
+    sql.run(&db.create_repository).await?;
+    let problems = sql.table("SHOW PROC '/problems'").await?;
+    let is_about_clock = |row: &Vec<String>| row.contains(&"repository d".to_owned()) && row.concat().contains("clock");
+    assert!(problems.iter().any(is_about_clock), "{problems:?}");
+    check_reports(site, "SHOW PROC '/problems'", true).await
+}
+
 /// Waits until the snapshots with these labels have a marker each, and no others.
 async fn check_markers(db: &Database<'_>, expected: &[&str]) -> Outcome {
     eventually("the backups under the wrong clock have markers", TIMEOUT, || async {
@@ -195,11 +208,7 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     let mut sql = db.sql();
     sql.run("DROP REPOSITORY d").await?;
     assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("cannot record that the leader's clock"));
-    db.run(&db.create_repository).await?;
-    let problems = sql.table("SHOW PROC '/problems'").await?;
-    let is_about_clock = |row: &Vec<String>| row.contains(&"repository d".to_owned()) && row.concat().contains("clock");
-    assert!(problems.iter().any(is_about_clock), "{problems:?}");
-    check_reports(&site, "SHOW PROC '/problems'", true).await?;
+    check_new_repository_is_reported(&db, &site).await?;
 
     std::fs::remove_file(&obstacle)?;
     check_reports(&site, "SHOW PROC '/problems'", false).await?;
@@ -230,13 +239,7 @@ async fn a_restore_names_the_later_backup_if_the_clock_went_back_for_good() -> O
     db.load_and_back_up("ahead").await?;
     db.run("BACKUP GLOBAL SNAPSHOT global_ahead TO d").await?;
     // The log has seen no jump that this step undoes, so it cannot tell which of the two times is right.
-    clock.set("-7200")?;
-    eventually("the clock has gone back", TIMEOUT, || async {
-        let shown: u64 = site.cluster.sql().scalar("SELECT unix_timestamp()").await?.parse()?;
-        ensure!(shown + 7_000 < coffer_stdx::time::now_ms() / 1_000, "it shows {shown}");
-        Ok(())
-    })
-    .await?;
+    clock.lead_by(&site, -7_200).await?;
     for statement in ["DROP DATABASE d FORCE", "CREATE DATABASE d"] {
         site.cluster.sql().run(statement).await?;
     }
@@ -275,6 +278,10 @@ async fn a_marker_that_cannot_be_stored_is_reported_also_without_a_schedule_or_a
     }
     let (code, text) = cofferctl(&site.cluster, "status").await?;
     assert!(code == Some(1) && text.contains("PROBLEM repository d"), "{text}");
+    // This step undoes the times of the lag in the log, but not in the repository.
+    clock.lead_by(&site, -7_200).await?;
+    site.cluster.sql().run("DROP REPOSITORY d").await?;
+    check_new_repository_is_reported(&db, &site).await?;
 
     std::fs::remove_file(&obstacle)?;
     for show in ["SHOW PROC '/problems'", "SHOW REPOSITORIES"] {

@@ -4,7 +4,6 @@
 pub use crate::compat::in_snapshot::*;
 
 use crate::job::carried::is_uploaded;
-use coffer_fe_meta::catalog::corrections::LOG_ID;
 use coffer_fe_meta::catalog::database::{COUNTS_AS_WHOLE, LOST_PARTITIONS};
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::migration::{FOR_MIGRATION, stored};
@@ -15,6 +14,7 @@ use coffer_repo::{
     SnapshotInfo, SnapshotMeta, TableMeta, TableSummary, Totals, ViewMeta, ViewSummary, version_for,
 };
 use coffer_stdx::Result;
+use coffer_stdx::snapshot_keys::LOG_ID;
 
 /// The content of the job's `__meta` object.
 pub fn meta(job: &BackupJob) -> SnapshotMeta {

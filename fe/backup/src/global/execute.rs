@@ -14,7 +14,6 @@ use coffer_fe_meta::account::{Privilege, Who};
 use coffer_fe_meta::catalog::backup_log::kind;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::copy::GLOBAL_DB;
-use coffer_fe_meta::catalog::corrections::LOG_ID;
 use coffer_fe_meta::catalog::migration::FOR_MIGRATION;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, Result};
@@ -22,6 +21,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{GlobalSnapshot, Properties};
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{NewGlobalSnapshot, Origin, SnapshotId};
+use coffer_stdx::snapshot_keys::LOG_ID;
 use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 

@@ -11,6 +11,7 @@ use coffer_stdx::Result;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::time::Lag;
 use futures::FutureExt;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Each commit during a lag extends it by a millisecond. Its archive record has the exact lag, so it needs no new marker.
@@ -22,7 +23,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(3_600);
 pub(crate) struct LagMarkers(pub(crate) Context);
 
 /// A repository, and the lags in units of [`PRECISION_MS`].
-type Key = (RepositoryId, Vec<[u64; 4]>);
+type Key = (RepositoryId, BTreeSet<[u64; 4]>);
 
 impl Duty for LagMarkers {
     type Key = Key;
@@ -39,7 +40,11 @@ impl Duty for LagMarkers {
         let repository = context.repository(id)?;
         let storing = async { context.open(&repository).await?.store_lags(&cluster_id, &lags).await };
         let stored = within("the repository", storing.boxed()).await;
-        context.state_of(id).record_markers(ClockMarkers::Lags, &stored);
+        let known = context.state_of(id);
+        if stored.is_ok() {
+            known.record_stored_lags(lags);
+        }
+        known.record_markers(ClockMarkers::Lags, &stored);
         stored
     }
 
@@ -48,10 +53,19 @@ impl Duty for LagMarkers {
     }
 }
 
+fn rounded(lags: &[Lag]) -> BTreeSet<[u64; 4]> {
+    lags.iter().map(|lag| [lag.start_ms, lag.end_ms, lag.late_ms, lag.early_ms].map(|ms| ms / PRECISION_MS)).collect()
+}
+
+/// Whether this frontend has yet to store the log's lags in the repository.
+pub(crate) fn awaits_lags(context: &Context, state: &State, id: RepositoryId) -> bool {
+    let lags = state.history.clock().repository_lags();
+    !lags.is_empty() && rounded(&lags) != rounded(&context.state_of(id).stored_lags())
+}
+
 fn start_due(lags: &[Lag], repositories: impl Iterator<Item = RepositoryId>, plan: &mut Plan<'_, Key>) {
-    let round = |lag: &Lag| [lag.start_ms, lag.end_ms, lag.late_ms, lag.early_ms].map(|ms| ms / PRECISION_MS);
     for id in repositories.filter(|_| !lags.is_empty()) {
-        let key = (id, lags.iter().map(round).collect());
+        let key = (id, rounded(lags));
         if plan.has_waited(&key, REPAIR_INTERVAL) && plan.running().all(|(other, _)| *other != id) {
             plan.start(key);
         }

@@ -52,7 +52,8 @@ impl Occasion {
         let (dating, recent_ms) = (Dating::at(state, now_ms), state.history.clock().correction.map(|step| step.to_ms));
         let running = state.backups.values().filter(|job| job.repository == repository.id && !job.state.is_over());
         let misdated_backups = running.filter(|job| dating.of_running_backup(job).is_wrong).count();
-        Occasion { repository: repository.id, recent_ms, misdated_backups, round: state.history.corrections().round() }
+        let round = state.history.corrections().round(repository.id);
+        Occasion { repository: repository.id, recent_ms, misdated_backups, round }
     }
 }
 

@@ -8,6 +8,7 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::{PruneProgress, SummaryCache};
 use coffer_stdx::Error;
+use coffer_stdx::time::Lag;
 use foreign_bases::ForeignBases;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -39,6 +40,8 @@ pub(crate) struct RepositoryState {
     audited: Mutex<BTreeMap<DbId, Instant>>,
     /// Why the last attempt to store each kind of marker failed.
     marker_errors: Mutex<BTreeMap<ClockMarkers, Error>>,
+    /// The lags that this frontend has last stored.
+    stored_lags: Mutex<Vec<Lag>>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
@@ -88,6 +91,7 @@ impl Default for RepositoryState {
             expiring,
             audited: Mutex::default(),
             marker_errors: Mutex::default(),
+            stored_lags: Mutex::default(),
             windows: windows::Cache::default(),
             unindexed,
             manifest_readers: Semaphore::new(MANIFEST_READERS),
@@ -151,6 +155,14 @@ impl RepositoryState {
 
     pub(crate) fn marker_error(&self, kind: ClockMarkers) -> Option<Error> {
         lock(&self.marker_errors).get(&kind).cloned()
+    }
+
+    pub(crate) fn record_stored_lags(&self, lags: Vec<Lag>) {
+        *lock(&self.stored_lags) = lags;
+    }
+
+    pub(crate) fn stored_lags(&self) -> Vec<Lag> {
+        lock(&self.stored_lags).clone()
     }
 
     /// The progress of the oldest running prune.

@@ -3,7 +3,6 @@
 //! A job keeps its copy of its tables until it is cleaned up, which stops backends from deleting their tablets.
 
 use super::job_condition::give_way;
-use crate::catalog::corrections::LOG_ID;
 use crate::catalog::database::COUNTS_AS_WHOLE;
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::migration::FOR_MIGRATION;
@@ -17,6 +16,7 @@ use crate::jobs::{JobMut, JobRef};
 use crate::state::State;
 use crate::{feature_version, limits};
 use coffer_proto::ids::{DbId, JobId};
+use coffer_stdx::snapshot_keys::LOG_ID;
 
 const MAX_JOB_WARNINGS: usize = 1_000;
 

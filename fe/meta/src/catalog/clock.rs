@@ -188,7 +188,7 @@ impl Clock {
     /// Call it before [`Clock::read`].
     pub(crate) fn note_lag(&mut self, now_ms: u64) {
         if self.is_step_back(now_ms) {
-            self.lags.forget_after(now_ms);
+            self.lags.undo_after(now_ms);
         } else if !self.is_unused() {
             self.lags.note(self.read_ms, self.issued_ms, now_ms);
         }

@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The entry of a snapshot's database properties that says where in the log it was taken: the id of its job or, for a
-/// global snapshot, the cluster's next id. The prefix keeps every release from restoring it as a property.
-pub const LOG_ID: &str = "cofferctl.log_id";
 const MAX_CORRECTIONS: usize = 256;
 
 /// A step of the clock that has undone an error of over ten minutes.
@@ -40,8 +37,11 @@ pub struct Corrections {
     /// Oldest first.
     all: Vec<Correction>,
     marked: BTreeMap<RepositoryId, Marked>,
-    /// Grows whenever more markers may be due, so that the result of an earlier listing does not count.
+    /// The number of corrections so far.
     round: u64,
+    /// The number of copies that may have brought misdated backups without markers, by their target.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    unmarked_copies: BTreeMap<RepositoryId, u64>,
 }
 
 impl Corrections {
@@ -64,9 +64,10 @@ impl Corrections {
         !self.is_empty() && !self.marked.contains_key(&repository)
     }
 
-    /// For [`UndoChange::MarkersStored`](crate::command::UndoChange::MarkersStored). Read it before the listing.
-    pub fn round(&self) -> u64 {
-        self.round
+    /// Grows whenever more markers may be due in the repository, so that the result of an earlier listing does not count.
+    /// Read it before the listing, for [`UndoChange::MarkersStored`](crate::command::UndoChange::MarkersStored).
+    pub fn round(&self, repository: RepositoryId) -> u64 {
+        self.round + self.unmarked_copies.get(&repository).unwrap_or(&0)
     }
 
     pub(crate) fn add(&mut self, correction: Correction) {
@@ -77,23 +78,24 @@ impl Corrections {
     }
 
     pub(crate) fn note_marked(&mut self, repository: RepositoryId, round: u64, is_final: bool, next_id: u64) {
-        if round == self.round && !self.is_empty() {
+        if round == self.round(repository) && !self.is_empty() {
             self.marked.entry(repository).or_insert(Marked { next_id, is_final }).is_final |= is_final;
         }
     }
 
     pub(crate) fn retain_repositories(&mut self, exists: impl Fn(&RepositoryId) -> bool) {
         self.marked.retain(|id, _| exists(id));
+        self.unmarked_copies.retain(|id, _| exists(id));
     }
 
-    /// A copy brings the source's markers last. If the source had none, or the job stopped early and no schedule repeats it,
+    /// Only a copy that has a result is known to have brought the source's markers. After any other, or if the source had none,
     /// the target may have misdated backups without markers.
     pub(crate) fn note_ended_copy(&mut self, job: &CopyJob) {
         let had_markers = self.marked.get(&job.spec.source).is_some_and(|marked| marked.next_id <= job.id.0);
-        let brings_markers = had_markers && (job.result.is_some() || job.spec.schedule.is_some());
-        if !brings_markers && !self.is_empty() {
+        let brought_markers = had_markers && job.result.is_some();
+        if !brought_markers && !self.is_empty() {
             self.marked.remove(&job.spec.target);
-            self.round += 1;
+            *self.unmarked_copies.entry(job.spec.target).or_default() += 1;
         }
     }
 }

@@ -68,7 +68,7 @@ pub(super) struct Lags {
     steps_back: Vec<StepBack>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     setbacks: Option<Setbacks>,
-    /// The periods whose times a correction has moved in the journals, but cannot move in the repositories. Oldest first.
+    /// The periods whose times a large step back has moved or removed in the journals, but not in the repositories. Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     redated: Vec<Lag>,
 }
@@ -177,9 +177,11 @@ impl Lags {
         self.setbacks.take().filter(|known| from_ms < known.last_ms + known.jumps_ms + PAIRING_MS)
     }
 
-    /// Forgets the times that a step back of over ten minutes to `now_ms` has undone.
-    pub(super) fn forget_after(&mut self, now_ms: u64) {
-        self.periods.retain(|lag| lag.start_ms <= now_ms);
+    /// After a step back of over ten minutes to `now_ms`, the journals have no later times, but the repositories do.
+    pub(super) fn undo_after(&mut self, now_ms: u64) {
+        for lag in self.periods.extract_if(.., |lag| lag.start_ms > now_ms) {
+            add_to(&mut self.redated, lag);
+        }
         (self.gaps, self.steps_back) = (Vec::new(), Vec::new());
     }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Properties = BTreeMap<String, String>;
 
 /// The entry of a snapshot's database properties that marks it as a migration's. Its value is the source's recovery epoch.
-pub const FOR_MIGRATION: &str = "cofferctl.for_migration";
+pub const FOR_MIGRATION: &str = coffer_stdx::snapshot_keys::FOR_MIGRATION;
 /// A job of RESTORE ALL DATABASES has the properties of [`recovered_role`] under this prefix.
 pub const RECOVERS_ROLE: &str = "recovers_role.";
 /// A cutover describes itself in properties with this prefix. They are removed when the database takes writes again.

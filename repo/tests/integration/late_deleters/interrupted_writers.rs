@@ -66,6 +66,28 @@ async fn the_next_check_completes_the_markers_of_a_wrong_clock() {
     }
 }
 
+#[tokio::test]
+async fn an_interrupted_copy_has_brought_the_markers_of_its_misdated_snapshots() {
+    let fixture = Fixture::new(false).await;
+    let source = fixture.open(store_of(&fixture.objects).await).await.unwrap();
+    let (listed, correction) =
+        (source.overview(None).await.unwrap().0, || Some(Correction::new("c", WrongClock::Ahead(0), 0)));
+    let points = source.corrected_points(&listed, Scope::All, &correction).await.unwrap();
+    source.store_markers(points.new_markers()).await.unwrap();
+    for stop in 2.. {
+        let store = Arc::new(MemoryStore::new());
+        let target = Repository::create(store.clone(), "r", 1).await.unwrap().0;
+        let filling = Arc::new(Faulty::new(store, move |call| full(call).filter(|_| call.number >= stop)));
+        let report = copy(&source, &fixture.open(filling.clone()).await.unwrap(), None).await;
+        let points = target.recovery_points(&target.overview(None).await.unwrap().0, Scope::All).await.unwrap();
+        assert!(points.iter().all(|point| point.misdated), "{stop}");
+        if filling.calls() < stop {
+            assert_eq!((report.unwrap().error(), points.iter().count()), (None, 3));
+            break;
+        }
+    }
+}
+
 async fn wrong_rows_in(repository: &Repository, label: &str) -> WrongRows {
     let info = repository.read_info(&id(label)).await.unwrap();
     WrongRows::new(id(label), WrongRows::identity_of(&info), WrongRows::problem_in(&info, "d.t"))

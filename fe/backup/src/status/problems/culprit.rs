@@ -44,7 +44,7 @@ pub(super) enum Culprit {
     /// With the schedule's id.
     SlowPass(String),
     Clock,
-    /// The repository has not been searched for the backups that a wrong clock dated.
+    /// The repository awaits its markers for a wrong clock, and no attempt to store them has failed.
     Unmarked(RepositoryId),
     /// With its name.
     FailingNotification(String),
@@ -106,11 +106,7 @@ impl<'a> Blame<'a> {
         found.extend((!outages.full_disks.is_empty()).then_some(Culprit::FullDisks));
         found.extend(outages.down_brokers.keys().cloned().map(Culprit::Brokers));
         found.extend(outages.repositories.keys().map(|id| self.of_repository(*id)));
-        let working =
-            state.repositories.values().filter(|one| !one.read_only && !outages.repositories.contains_key(&one.id));
-        found.extend(
-            working.map(|one| one.id).filter(|id| state.history.corrections().is_unchecked(*id)).map(Culprit::Unmarked),
-        );
+        found.extend(outages.unmarked.iter().copied().map(Culprit::Unmarked));
         found.extend(state.notifications.hooks.values().filter_map(|hook| match hook.error {
             _ if hook.dropped > hook.dropped_reported => Some(Culprit::OverflowedNotification(hook.name.clone())),
             Some(_) => Some(Culprit::FailingNotification(hook.name.clone())),

@@ -1,6 +1,7 @@
 //! What the leader has observed outside the metadata: nodes that are down, bad disks, and repositories that fail or have damage.
 
 use crate::context::Context;
+use crate::repository::lags::awaits_lags;
 use crate::repository::markers::marker_error;
 use crate::status::newest::DamagedSnapshots;
 use coffer_fe_meta::state::State;
@@ -26,6 +27,8 @@ pub(in crate::status) struct Outages {
     pub(super) down_brokers: BTreeMap<String, Vec<NodeFault>>,
     /// See [`repository_errors`].
     pub(super) repositories: BTreeMap<RepositoryId, Error>,
+    /// The other writable repositories that await their markers for a wrong clock.
+    pub(super) unmarked: Vec<RepositoryId>,
     pub(super) damaged: DamagedSnapshots,
 }
 
@@ -63,6 +66,11 @@ impl Outages {
             }
         }
         found.repositories.extend(repository_errors(context, state));
+        let working =
+            state.repositories.values().filter(|one| !one.read_only && !found.repositories.contains_key(&one.id));
+        let is_unmarked =
+            |id: &RepositoryId| state.history.corrections().is_unchecked(*id) || awaits_lags(context, state, *id);
+        found.unmarked = working.map(|one| one.id).filter(is_unmarked).collect();
         found
     }
 }

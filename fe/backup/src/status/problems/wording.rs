@@ -86,7 +86,7 @@ pub(super) fn of(scene: Scene<'_>, culprit: &Culprit, symptoms: &[Symptom]) -> W
         Culprit::Standby(_) => ("STANDBY", format!("standby of {}", databases(scene, symptoms)), text.to_owned()),
         Culprit::Clock => ("CLOCK", "clock".to_owned(), text.to_owned()),
         Culprit::Unmarked(id) => {
-            ("CLOCK", repository(scene, *id), "Backups that a wrong clock dated may not be marked there yet".to_owned())
+            ("CLOCK", repository(scene, *id), "Times that a wrong clock gave may not be marked there yet".to_owned())
         }
         Culprit::FailingNotification(name) | Culprit::OverflowedNotification(name) => {
             let hook = state.notifications.find(name);

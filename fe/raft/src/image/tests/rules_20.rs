@@ -4,8 +4,10 @@
 use super::migrations::sample_with_standby;
 use super::*;
 use coffer_fe_meta::account::AccountName;
+use coffer_fe_meta::catalog::copy::CopySpec;
 use coffer_fe_meta::catalog::migration::Comparison;
-use coffer_fe_meta::command::{Command, Extension, MigrationChange, UndoChange};
+use coffer_fe_meta::command::{Command, CopyEnd, Extension, MigrationChange, UndoChange};
+use coffer_proto::ids::JobId;
 use coffer_stdx::time::Lag;
 
 fn sample_with_comparisons() -> State {
@@ -34,7 +36,12 @@ fn sample_with_comparisons() -> State {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
     }
-    apply(&mut state, &Command::Undo(UndoChange::MarkersStored { repository, round: 1, is_final: true }))
+    let copy = CopySpec { source: repository, target: repository, timeout_s: 60, ..CopySpec::default() };
+    let job = JobId(state.next_id);
+    for change in [Extension::CreateCopy(copy), Extension::EndCopy { job, end: CopyEnd::default() }] {
+        apply(&mut state, &change.at(400_000)).into_result().unwrap();
+    }
+    apply(&mut state, &Command::Undo(UndoChange::MarkersStored { repository, round: 2, is_final: true }))
         .into_result()
         .unwrap();
     state

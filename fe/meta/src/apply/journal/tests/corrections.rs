@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::apply::fixtures::new_repository;
-use crate::catalog::copy::{CopyResult, CopySpec};
-use crate::catalog::corrections::LOG_ID;
+use crate::catalog::copy::{CopyResult, CopySpec, ScheduleCopies};
 use crate::command::{CopyEnd, Extension};
 use coffer_proto::ids::RepositoryId;
+use coffer_stdx::snapshot_keys::LOG_ID;
 
 fn readings(sample: &mut Sample, hours: &[u64]) {
     hours.iter().for_each(|hour| expire(sample, hour * HOUR));
@@ -16,7 +16,7 @@ fn lacks(sample: &Sample, repository: RepositoryId) -> usize {
 }
 
 fn mark(sample: &mut Sample, repository: RepositoryId) {
-    let round = sample.state.history.corrections().round();
+    let round = sample.state.history.corrections().round(repository);
     sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
 }
 
@@ -26,11 +26,11 @@ fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged(
     let repository = sample.repository;
     readings(&mut sample, &[105, 100, 1_000]);
     assert_eq!((sample.state.history.clock().correction, lacks(&sample, repository)), (None, 1));
-    let round = sample.state.history.corrections().round();
+    let round = sample.state.history.corrections().round(repository);
     readings(&mut sample, &[2_000, 1_000]);
     sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
     assert_eq!(lacks(&sample, repository), 2);
-    let round = sample.state.history.corrections().round();
+    let round = sample.state.history.corrections().round(repository);
     assert!(sample.state.history.corrections().is_unchecked(repository));
     sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false }));
     assert_eq!((sample.state.history.corrections().is_unchecked(repository), lacks(&sample, repository)), (false, 2));
@@ -69,6 +69,20 @@ fn a_clock_that_was_behind_leaves_a_lag_unless_it_leaves_a_correction() {
     }
 }
 
+/// A repository may not have its marker yet, and holds the times that it covers whatever the clock does next.
+#[test]
+fn a_large_step_back_keeps_the_later_lags_for_the_repositories() {
+    let (setback, correction) = ([6_005, 6_004, 5_900], [6_200, 6_199, 6_001]);
+    for [highest, behind, last] in [setback, correction] {
+        let mut sample = started();
+        [highest, behind].iter().for_each(|minute| expire(&mut sample, minute * 60_000));
+        let lags = sample.state.history.clock().lags().to_vec();
+        expire(&mut sample, last * 60_000);
+        let clock = sample.state.history.clock();
+        assert_eq!((lags.len(), clock.lags(), clock.repository_lags()), (1, &[][..], lags), "{last}");
+    }
+}
+
 /// A global snapshot has the cluster's next id as its log id.
 #[test]
 fn the_ids_of_a_correction_tell_the_snapshots_under_the_wrong_clock_from_later_ones() {
@@ -91,7 +105,8 @@ fn the_ids_of_a_correction_tell_the_snapshots_under_the_wrong_clock_from_later_o
 
 #[test]
 fn a_copy_that_may_not_have_brought_the_markers_makes_them_due_in_its_target() {
-    for (was_marked, is_finished) in [(true, true), (false, true), (true, false)] {
+    let cases = [(true, true), (false, true), (true, false)];
+    for ((was_marked, is_finished), is_scheduled) in cases.into_iter().flat_map(|one| [(one, false), (one, true)]) {
         let mut sample = started();
         let target = RepositoryId(sample.create(&Command::CreateRepository(new_repository("target"))));
         let source = sample.repository;
@@ -100,11 +115,17 @@ fn a_copy_that_may_not_have_brought_the_markers_makes_them_due_in_its_target() {
         if was_marked {
             mark(&mut sample, source);
         }
-        let spec = CopySpec { source, target, timeout_s: 60, ..CopySpec::default() };
+        let schedule = is_scheduled.then(|| "s".to_owned());
+        let copies = ScheduleCopies { target: "target".to_owned(), ..ScheduleCopies::default() };
+        sample.state.resilience.schedule_copies.insert("s".to_owned(), copies);
+        let spec = CopySpec { source, target, schedule, timeout_s: 60, ..CopySpec::default() };
         let job = JobId(sample.create(&Extension::CreateCopy(spec).at(START)));
         mark(&mut sample, source);
         let end = CopyEnd { result: is_finished.then(CopyResult::default), ..CopyEnd::default() };
+        let rounds = |sample: &Sample| [source, target].map(|id| sample.state.history.corrections().round(id));
+        let before = rounds(&sample);
         sample.ok(&Extension::EndCopy { job, end }.at(START));
-        assert_eq!(lacks(&sample, target) == 0, was_marked && is_finished);
+        assert_eq!(rounds(&sample), [before[0], before[1] + u64::from(!(was_marked && is_finished))]);
+        assert_eq!(lacks(&sample, target) == 0, was_marked && is_finished, "{is_scheduled}");
     }
 }
