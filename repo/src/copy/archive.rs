@@ -11,6 +11,7 @@ use crate::format::layout::{PackPrefix, SnapshotId};
 use crate::format::record::Link;
 use crate::repository::Repository;
 use crate::repository::objects::{concurrently, unless_transient};
+use coffer_stdx::error::Context as _;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -304,6 +305,10 @@ impl Archives<'_> {
 
     /// Brings the markers of what a wrong clock dated. Without them, the target would trust those times.
     pub(super) async fn bring_marks(self) -> Result<()> {
+        self.copy_marks().await.context(|| "copy the markers of a wrong clock".to_owned())
+    }
+
+    async fn copy_marks(self) -> Result<()> {
         let Archives { source, target } = self;
         let offered = source.list_small(&source.layout.misdated()).await?;
         if offered.is_empty() {

@@ -199,10 +199,8 @@ impl<'a> Copier<'a> {
             round.find_lost_packs(&mut used, self.is_scheduled).boxed().await?;
             round.plan_locks(&leases.target_path(target)).boxed().await?;
             round.transfer(mover, &used).boxed().await?;
-            // The copy may never reach its end, which reports a failure. An unmarked snapshot is better than none.
-            if let Err(error) = self.archives().bring_marks().boxed().await {
-                tracing::warn!(%error, "cannot copy the markers of a wrong clock before their snapshots");
-            }
+            // The markers precede their snapshots, because the copy may never reach its end.
+            self.archives().bring_marks().boxed().await?;
             leases.take_over(target, &round.snapshots()).boxed().await?;
             round.commit().boxed().await?;
             leases.note_published(&round.snapshots()).await;

@@ -21,7 +21,7 @@ pub fn marker_error(context: &Context, state: &State, repository: &Repository) -
     let error = kinds.into_iter().filter(|(_, is_due)| *is_due).find_map(|(kind, _)| known.marker_error(kind))?;
     let cause = error.message().trim_end_matches('.');
     let text = format!(
-        "cannot record that the leader's clock was wrong: {cause}. Other clusters may restore the wrong time from it"
+        "cannot record that the leader's clock was wrong: {cause}. Other clusters may restore the wrong time from it and its copies"
     );
     Some(Error::new(error.kind(), text))
 }

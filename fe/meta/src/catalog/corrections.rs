@@ -4,7 +4,7 @@
 use super::copy::CopyJob;
 use coffer_proto::ids::RepositoryId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 const MAX_CORRECTIONS: usize = 256;
@@ -39,9 +39,12 @@ pub struct Corrections {
     marked: BTreeMap<RepositoryId, Marked>,
     /// The number of corrections so far.
     round: u64,
-    /// The number of copies that may have brought misdated backups without markers, by their target.
+    /// How often each repository was due again, because a copy may have brought misdated backups without markers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    unmarked_copies: BTreeMap<RepositoryId, u64>,
+    repeats: BTreeMap<RepositoryId, u64>,
+    /// The repositories that have been marked at least once since the last correction.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    once_marked: BTreeSet<RepositoryId>,
 }
 
 impl Corrections {
@@ -59,7 +62,7 @@ impl Corrections {
         if self.marked.get(&repository).is_some_and(|marked| marked.is_final) { &[] } else { &self.all }
     }
 
-    /// Whether the repository has yet to get its markers for the first time.
+    /// Whether the repository has not been listed since markers last became due in it.
     pub fn is_unchecked(&self, repository: RepositoryId) -> bool {
         !self.is_empty() && !self.marked.contains_key(&repository)
     }
@@ -67,25 +70,38 @@ impl Corrections {
     /// Grows whenever more markers may be due in the repository, so that the result of an earlier listing does not count.
     /// Read it before the listing, for [`UndoChange::MarkersStored`](crate::command::UndoChange::MarkersStored).
     pub fn round(&self, repository: RepositoryId) -> u64 {
-        self.round + self.unmarked_copies.get(&repository).unwrap_or(&0)
+        self.round + self.repeats.get(&repository).unwrap_or(&0)
     }
 
     pub(crate) fn add(&mut self, correction: Correction) {
         self.all.push(correction);
         self.all.drain(..self.all.len().saturating_sub(MAX_CORRECTIONS));
         self.marked.clear();
+        self.once_marked.clear();
         self.round += 1;
     }
 
+    /// Until a repository first has its markers, a paused COPY or `cofferctl repository copy` may take backups from it without
+    /// them. So the others are then due again.
     pub(crate) fn note_marked(&mut self, repository: RepositoryId, round: u64, is_final: bool, next_id: u64) {
-        if round == self.round(repository) && !self.is_empty() {
-            self.marked.entry(repository).or_insert(Marked { next_id, is_final }).is_final |= is_final;
+        if round != self.round(repository) || self.is_empty() {
+            return;
         }
+        if self.once_marked.insert(repository) {
+            Vec::from_iter(self.marked.keys().copied()).into_iter().for_each(|other| self.make_due(other));
+        }
+        self.marked.entry(repository).or_insert(Marked { next_id, is_final }).is_final |= is_final;
+    }
+
+    fn make_due(&mut self, repository: RepositoryId) {
+        self.marked.remove(&repository);
+        *self.repeats.entry(repository).or_default() += 1;
     }
 
     pub(crate) fn retain_repositories(&mut self, exists: impl Fn(&RepositoryId) -> bool) {
         self.marked.retain(|id, _| exists(id));
-        self.unmarked_copies.retain(|id, _| exists(id));
+        self.repeats.retain(|id, _| exists(id));
+        self.once_marked.retain(exists);
     }
 
     /// Only a copy that has a result is known to have brought the source's markers. After any other, or if the source had none,
@@ -94,8 +110,7 @@ impl Corrections {
         let had_markers = self.marked.get(&job.spec.source).is_some_and(|marked| marked.next_id <= job.id.0);
         let brought_markers = had_markers && job.result.is_some();
         if !brought_markers && !self.is_empty() {
-            self.marked.remove(&job.spec.target);
-            *self.unmarked_copies.entry(job.spec.target).or_default() += 1;
+            self.make_due(job.spec.target);
         }
     }
 }

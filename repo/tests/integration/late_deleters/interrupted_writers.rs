@@ -86,6 +86,12 @@ async fn an_interrupted_copy_has_brought_the_markers_of_its_misdated_snapshots()
             break;
         }
     }
+    let store = Arc::new(MemoryStore::new());
+    let target = Repository::create(store.clone(), "r", 1).await.unwrap().0;
+    let refusing = Faulty::new(store, |call| full(call).filter(|_| call.path.contains("/misdated/")));
+    let error = copy(&source, &fixture.open(Arc::new(refusing)).await.unwrap(), None).await.unwrap_err();
+    assert!(error.message().contains("markers of a wrong clock"), "{error}");
+    assert!(!is_listed_ok(&target, "s0").await);
 }
 
 async fn wrong_rows_in(repository: &Repository, label: &str) -> WrongRows {

@@ -39,6 +39,22 @@ fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged(
     assert_eq!([repository, added].map(|id| lacks(&sample, id)), [0, 2]);
 }
 
+/// The log knows nothing of a copy by `cofferctl`.
+#[test]
+fn the_first_markers_in_a_repository_make_the_others_due_once() {
+    let mut sample = started();
+    let (early, late) =
+        (sample.repository, RepositoryId(sample.create(&Command::CreateRepository(new_repository("late")))));
+    for _ in 0..2 {
+        readings(&mut sample, &[105, 100]);
+        let due_after = [early, late, early, late].map(|id| {
+            mark(&mut sample, id);
+            [early, late].map(|id| sample.state.history.corrections().is_unchecked(id))
+        });
+        assert_eq!(due_after, [[false, true], [true, false], [false, false], [false, false]]);
+    }
+}
+
 #[test]
 fn a_step_that_proves_nothing_or_precedes_version_20_is_not_remembered() {
     for (rules, hours) in [(20, &[90][..]), (20, &[200, 199]), (19, &[105, 100])] {
@@ -121,6 +137,7 @@ fn a_copy_that_may_not_have_brought_the_markers_makes_them_due_in_its_target() {
         let spec = CopySpec { source, target, schedule, timeout_s: 60, ..CopySpec::default() };
         let job = JobId(sample.create(&Extension::CreateCopy(spec).at(START)));
         mark(&mut sample, source);
+        mark(&mut sample, target);
         let end = CopyEnd { result: is_finished.then(CopyResult::default), ..CopyEnd::default() };
         let rounds = |sample: &Sample| [source, target].map(|id| sample.state.history.corrections().round(id));
         let before = rounds(&sample);
