@@ -160,6 +160,13 @@ pub(super) type Marks = BTreeMap<Stored, Mark>;
 #[non_exhaustive]
 pub struct Markers(pub(super) Marks);
 
+impl Markers {
+    /// Whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 /// The first known damage in a segment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DamageAfter {

@@ -44,7 +44,7 @@ impl Duty for LagMarkers {
         if stored.is_ok() {
             known.record_stored_lags(lags);
         }
-        known.record_markers(ClockMarkers::Lags, &stored);
+        known.record_markers(ClockMarkers::Lags, stored.as_ref().err());
         stored
     }
 

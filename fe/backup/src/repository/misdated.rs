@@ -43,7 +43,7 @@ pub(crate) struct Occasion {
     recent_ms: Option<u64>,
     /// The running backups to the repository that began under a wrong clock.
     misdated_backups: usize,
-    /// It changes with each correction, and with each copy that may have brought misdated backups.
+    /// It changes with each correction, and whenever a copy may have brought misdated backups.
     round: u64,
 }
 
@@ -66,7 +66,8 @@ impl MisdatedMarkers {
         self.unstored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn store(&self, occasion: Occasion) -> Result<()> {
+    /// Returns whether any markers were missing.
+    async fn store(&self, occasion: Occasion) -> Result<bool> {
         let (context, repository) = (&self.context, self.context.repository(occasion.repository)?);
         let known = self.unstored().remove(&occasion).filter(|(listed, _)| listed.elapsed() < LISTING_LIFETIME);
         let (listed, markers) = match known {
@@ -79,14 +80,15 @@ impl MisdatedMarkers {
                 unread.find(|error| error.kind() == ErrorKind::Denied).cloned().map_or(Ok(()), Err)?;
                 // The findings include the markers, but their failure may be that of another write.
                 if recorded.is_ok_and(|recorded| recorded.unstored.is_none()) {
-                    return Ok(());
+                    return Ok(!listing.points.new_markers().is_empty());
                 }
                 (Instant::now(), listing.points.new_markers().clone())
             }
         };
         let storing = async { context.open(&repository).await?.store_markers(&markers).await };
         let stored = within_more("the repository", READ_TIMEOUT, storing.boxed()).await;
-        stored.inspect_err(|_| _ = self.unstored().insert(occasion, (listed, markers)))
+        let had_unmarked = !markers.is_empty();
+        stored.map(|()| had_unmarked).inspect_err(|_| _ = self.unstored().insert(occasion, (listed, markers)))
     }
 }
 
@@ -108,11 +110,12 @@ impl Duty for MisdatedMarkers {
 
     async fn run(self, occasion: Occasion, _: u64) -> Result<()> {
         let (Occasion { repository, round, .. }, stored) = (occasion, self.store(occasion).await);
-        self.context.state_of(repository).record_markers(ClockMarkers::Misdated, &stored);
-        stored?;
+        self.context.state_of(repository).record_markers(ClockMarkers::Misdated, stored.as_ref().err());
+        let had_unmarked = stored?;
         let is_remembered = self.context.meta.view(|state| !state.history.corrections().is_empty());
         if is_remembered && occasion.misdated_backups == 0 {
-            let stored = UndoChange::MarkersStored { repository, round, is_final: occasion.recent_ms.is_none() };
+            let is_final = occasion.recent_ms.is_none();
+            let stored = UndoChange::MarkersStored { repository, round, is_final, had_unmarked };
             self.context.meta.propose(Command::Undo(stored)).await?;
         }
         Ok(())

@@ -145,11 +145,11 @@ impl RepositoryState {
         lock(&self.audited).get(&db).map(Instant::elapsed)
     }
 
-    pub(crate) fn record_markers(&self, kind: ClockMarkers, stored: &coffer_stdx::Result<()>) {
+    pub(crate) fn record_markers(&self, kind: ClockMarkers, error: Option<&Error>) {
         let mut errors = lock(&self.marker_errors);
-        match stored {
-            Ok(()) => errors.remove(&kind),
-            Err(error) => errors.insert(kind, error.clone()),
+        match error {
+            None => errors.remove(&kind),
+            Some(error) => errors.insert(kind, error.clone()),
         };
     }
 

@@ -1,6 +1,7 @@
 //! The corrections of the leader's clock, and which repositories have the markers for them; see
 //! `docs/design/recovery-points.md`. Unlike the [`Clock`](super::clock::Clock), this forgets nothing after a day.
 
+use super::cluster::Repository;
 use super::copy::CopyJob;
 use coffer_proto::ids::RepositoryId;
 use serde::{Deserialize, Serialize};
@@ -37,12 +38,12 @@ pub struct Corrections {
     /// Oldest first.
     all: Vec<Correction>,
     marked: BTreeMap<RepositoryId, Marked>,
-    /// The number of corrections so far.
+    /// How often all repositories became due.
     round: u64,
-    /// How often each repository was due again, because a copy may have brought misdated backups without markers.
+    /// How often each became due alone, as the target of a copy.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     repeats: BTreeMap<RepositoryId, u64>,
-    /// The repositories that have been marked at least once since the last correction.
+    /// The repositories that have been listed at least once since the last correction.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     once_marked: BTreeSet<RepositoryId>,
 }
@@ -76,32 +77,45 @@ impl Corrections {
     pub(crate) fn add(&mut self, correction: Correction) {
         self.all.push(correction);
         self.all.drain(..self.all.len().saturating_sub(MAX_CORRECTIONS));
-        self.marked.clear();
         self.once_marked.clear();
-        self.round += 1;
+        self.make_all_due();
     }
 
-    /// Until a repository first has its markers, a paused COPY or `cofferctl repository copy` may take backups from it without
-    /// them. So the others are then due again.
-    pub(crate) fn note_marked(&mut self, repository: RepositoryId, round: u64, is_final: bool, next_id: u64) {
-        if round != self.round(repository) || self.is_empty() {
+    /// While a repository lacks markers, a paused COPY or `cofferctl repository copy` may take misdated backups from it. So all
+    /// are due again if it `had_unmarked` ones, and after its first listing, because a statement may have marked them just before.
+    pub(crate) fn note_marked(
+        &mut self,
+        repository: RepositoryId,
+        round: u64,
+        is_final: bool,
+        had_unmarked: bool,
+        next_id: u64,
+    ) {
+        if self.is_empty() {
             return;
         }
-        if self.once_marked.insert(repository) {
-            Vec::from_iter(self.marked.keys().copied()).into_iter().for_each(|other| self.make_due(other));
+        let (is_current, is_first) = (round == self.round(repository), self.once_marked.insert(repository));
+        if is_first || had_unmarked {
+            self.make_all_due();
         }
-        self.marked.entry(repository).or_insert(Marked { next_id, is_final }).is_final |= is_final;
+        if is_current {
+            self.marked.entry(repository).or_insert(Marked { next_id, is_final }).is_final |= is_final;
+        }
     }
 
-    fn make_due(&mut self, repository: RepositoryId) {
-        self.marked.remove(&repository);
-        *self.repeats.entry(repository).or_default() += 1;
+    /// If it may lack markers, so may the copies of its backups in the others.
+    pub(crate) fn note_dropped(&mut self, repository: &Repository) {
+        if !repository.read_only && !self.unmarked_in(repository.id).is_empty() {
+            self.make_all_due();
+        }
+        self.marked.remove(&repository.id);
+        self.repeats.remove(&repository.id);
+        self.once_marked.remove(&repository.id);
     }
 
-    pub(crate) fn retain_repositories(&mut self, exists: impl Fn(&RepositoryId) -> bool) {
-        self.marked.retain(|id, _| exists(id));
-        self.repeats.retain(|id, _| exists(id));
-        self.once_marked.retain(exists);
+    fn make_all_due(&mut self) {
+        self.marked.clear();
+        self.round += 1;
     }
 
     /// Only a copy that has a result is known to have brought the source's markers. After any other, or if the source had none,
@@ -110,7 +124,8 @@ impl Corrections {
         let had_markers = self.marked.get(&job.spec.source).is_some_and(|marked| marked.next_id <= job.id.0);
         let brought_markers = had_markers && job.result.is_some();
         if !brought_markers && !self.is_empty() {
-            self.make_due(job.spec.target);
+            self.marked.remove(&job.spec.target);
+            *self.repeats.entry(job.spec.target).or_default() += 1;
         }
     }
 }

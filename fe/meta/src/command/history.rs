@@ -55,11 +55,14 @@ pub enum UndoChange {
     },
     /// What the leader's clock showed just before and after it was set.
     ClockStepped(Step),
-    /// The repository has the markers for all corrections of the clock. It has no effect unless `round` is still current.
+    /// The repository has the markers for all corrections of the clock. It stays due unless `round` is still current.
     MarkersStored {
         repository: RepositoryId,
         round: u64,
         /// Whether no further listing is needed.
         is_final: bool,
+        /// Whether the listing found misdated backups without markers.
+        #[serde(default)]
+        had_unmarked: bool,
     },
 }

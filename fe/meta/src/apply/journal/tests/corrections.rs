@@ -17,7 +17,7 @@ fn lacks(sample: &Sample, repository: RepositoryId) -> usize {
 
 fn mark(sample: &mut Sample, repository: RepositoryId) {
     let round = sample.state.history.corrections().round(repository);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true, had_unmarked: false }));
 }
 
 #[test]
@@ -28,11 +28,11 @@ fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged(
     assert_eq!((sample.state.history.clock().correction, lacks(&sample, repository)), (None, 1));
     let round = sample.state.history.corrections().round(repository);
     readings(&mut sample, &[2_000, 1_000]);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true, had_unmarked: false }));
     assert_eq!(lacks(&sample, repository), 2);
     let round = sample.state.history.corrections().round(repository);
     assert!(sample.state.history.corrections().is_unchecked(repository));
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false, had_unmarked: false }));
     assert_eq!((sample.state.history.corrections().is_unchecked(repository), lacks(&sample, repository)), (false, 2));
     mark(&mut sample, repository);
     let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
@@ -41,7 +41,7 @@ fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged(
 
 /// The log knows nothing of a copy by `cofferctl`.
 #[test]
-fn the_first_markers_in_a_repository_make_the_others_due_once() {
+fn the_others_are_due_again_when_a_repository_that_may_have_lacked_markers_gets_them_or_is_dropped() {
     let mut sample = started();
     let (early, late) =
         (sample.repository, RepositoryId(sample.create(&Command::CreateRepository(new_repository("late")))));
@@ -53,6 +53,21 @@ fn the_first_markers_in_a_repository_make_the_others_due_once() {
         });
         assert_eq!(due_after, [[false, true], [true, false], [false, false], [false, false]]);
     }
+    let round = sample.state.history.corrections().round(late);
+    sample.ok(&Command::Undo(UndoChange::MarkersStored {
+        repository: late,
+        round,
+        is_final: true,
+        had_unmarked: true,
+    }));
+    assert_eq!([early, late].map(|id| lacks(&sample, id)), [2, 0]);
+    mark(&mut sample, early);
+    let unmarked = RepositoryId(sample.create(&Command::CreateRepository(new_repository("unmarked"))));
+    let lacks_after = [late, unmarked].map(|repository| {
+        sample.ok(&Command::DropRepository { repository, leave: false });
+        lacks(&sample, early)
+    });
+    assert_eq!(lacks_after, [0, 2]);
 }
 
 #[test]
