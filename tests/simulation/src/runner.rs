@@ -14,8 +14,6 @@ use std::time::Instant;
 const SEED_VARIABLE: &str = "COFFER_SIMULATION_SEED";
 /// The lines of its trace that a failure prints.
 const TRACE_LINES: usize = 12;
-/// A seed that takes more real time than this, plus some for each day, has a deadlock or a busy loop.
-const MAX_SECONDS: u64 = 300;
 
 pub(crate) struct Report {
     awake_ms: u64,
@@ -105,17 +103,22 @@ fn run_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) -> Result<
     Ok(())
 }
 
+/// A seed that takes more real time than this has a deadlock or a busy loop. It must hold for an unoptimised build on a slow machine.
+fn max_seconds(arguments: &Arguments) -> u64 {
+    let base = match arguments {
+        Arguments { long_jobs: true, .. } => 3_600,
+        Arguments { migrations: true, .. } => 1_200,
+        _ => 300,
+    };
+    base + if arguments.recommended { 30 } else { 5 } * arguments.days
+}
+
 pub(crate) fn simulate(arguments: &Arguments, seed: u64, trace: &Path) -> Result<Outcome> {
     // Syncs cost nothing in memory.
     let memory = Some(PathBuf::from("/dev/shm")).filter(|dir| dir.is_dir()).unwrap_or_else(std::env::temp_dir);
     let root = tempfile::Builder::new().prefix("coffer-simulation.").tempdir_in(memory)?;
     let output = Command::new("timeout")
-        .args([
-            "--foreground",
-            &(MAX_SECONDS * if arguments.long_jobs { 12 } else { 1 }
-                + if arguments.recommended { 30 } else { 5 } * arguments.days)
-                .to_string(),
-        ])
+        .args(["--foreground", &max_seconds(arguments).to_string()])
         // This path stays valid when a build replaces the program.
         .arg(format!("/proc/{}/exe", std::process::id()))
         .args(arguments.for_seed(seed))

@@ -24,6 +24,8 @@ const DATABASES: [&str; 3] = ["crm", "shop", "added"];
 const READ_ONLY: u16 = 1290;
 /// Cutovers with faults, before the operator waits for calm.
 const STORMY_CUTOVERS: u64 = 4;
+/// No storm begins after this. A cutover retries for as long as they last, so nothing else limits the length of a seed.
+const STORMS_MS: u64 = 120_000;
 
 struct Migration<'a> {
     source: &'a Operator<'a>,
@@ -90,7 +92,9 @@ impl Migration<'_> {
         self.create(late).await?;
         let work = async {
             self.check_archive().await?;
-            futures::try_join!(self.cut_over_in_storms(follower), faults.run_storms(|| self.is_calm.get()))?;
+            let calm_ms = events::awake_ms() + STORMS_MS;
+            let storms = faults.run_storms(|| self.is_calm.get() || events::awake_ms() > calm_ms);
+            futures::try_join!(self.cut_over_in_storms(follower), storms)?;
             self.source
                 .until("a cutover succeeds", async || Ok((!self.cut_over(Fate::default()).await?).then(String::new)))
                 .await?;
