@@ -7,7 +7,7 @@ use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::repositories::{Purpose, Repositories};
 use coffer_fe_meta::catalog::cluster::{Backend, Repository};
-use coffer_fe_meta::command::{Extension, Outcome};
+use coffer_fe_meta::command::{Command, Extension, Outcome};
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, RepositoryId};
@@ -41,6 +41,13 @@ pub(crate) struct Shared {
 impl Context {
     pub(crate) async fn propose(&self, change: Extension) -> Result<Outcome> {
         self.meta.propose(change.at(coffer_stdx::time::now_ms())).await
+    }
+
+    /// Proposes in a task of its own, so that the command does not take the request id of the running statement. A retry of
+    /// that statement after a failover would otherwise count as done.
+    pub(crate) async fn propose_apart(&self, command: Command) -> Result<Outcome> {
+        let meta = self.meta.clone();
+        tokio::spawn(async move { meta.propose(command).await }).await.map_err(|error| Error::bug(error.to_string()))?
     }
 
     pub(crate) fn repository(&self, id: RepositoryId) -> Result<Repository> {

@@ -4,6 +4,7 @@ use crate::every_day::cofferctl;
 use crate::incremental_support::{Database, Site, TIMEOUT};
 use crate::undo_support::Moment;
 use anyhow::{Context, Result, ensure};
+use coffer_tests::node::program;
 use coffer_tests::{Cluster, Outcome, eventually};
 use tempfile::NamedTempFile;
 
@@ -213,6 +214,54 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     std::fs::remove_file(&obstacle)?;
     check_reports(&site, "SHOW PROC '/problems'", false).await?;
     check_markers(&db, &["ahead", "global_ahead"]).await
+}
+
+/// Waits until no other repository has a problem or a warning about the clock.
+async fn check_only_unmarked(site: &Site, name: &str) -> Outcome {
+    eventually("the other repositories have their markers", TIMEOUT, || async {
+        let mut rows = site.cluster.sql().table("SHOW PROC '/problems'").await?;
+        rows.retain(|row| row.iter().any(|cell| cell.starts_with("repository ")) && row.concat().contains("clock"));
+        let [only] = &rows[..] else { anyhow::bail!("{rows:?}") };
+        ensure!(only.contains(&format!("repository {name}")) && only.concat().contains("cannot record"), "{only:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_copy_is_marked_although_the_leader_never_wrote_the_markers_of_its_source() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let (mut first, second, third) = (site.database("a").await?, site.database("b").await?, site.database("c").await?);
+    let copy = async |from: &str, to: &str| {
+        let mut command = tokio::process::Command::new(program("cofferctl")?);
+        command.args(["repository", "copy", "--location", &site.cluster.location(from)]);
+        let output = command.args(["--to", &site.cluster.location(to), "--to-repository", to]).output().await?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    };
+    // A copy takes this file along, so its target refuses markers too.
+    let obstacle = |db: &Database<'_>| db.root().join("archive/misdated/snapshots");
+    std::fs::create_dir_all(first.root().join("archive/misdated"))?;
+    std::fs::write(obstacle(&first), "")?;
+    clock.lead_by(&site, 7_200).await?;
+    first.load_and_back_up("ahead").await?;
+    clock.lead_by(&site, 0).await?;
+    check_only_unmarked(&site, "a").await?;
+    // From now on, each listing is the last one.
+    clock.lead_by(&site, 3 * 86_400).await?;
+    first.load("t", 1).await?;
+
+    copy("a", "b").await?;
+    std::fs::remove_file(obstacle(&first))?;
+    check_only_unmarked(&site, "b").await?;
+    copy("b", "c").await?;
+    std::fs::remove_file(obstacle(&third))?;
+
+    site.cluster.frontend().kill();
+    std::fs::remove_file(obstacle(&second))?;
+    copy("a", "b").await?;
+    site.cluster.frontend().start()?;
+    check_markers(&third, &["ahead"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,7 @@ use coffer_repo::verify::DatabaseRead;
 use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::Error;
 use coffer_stdx::Result;
+use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 
 /// Maximum databases that the entry of a verification names.
@@ -105,9 +106,7 @@ async fn propose(context: &Context, change: LogChange) {
     if context.meta.view(|state| state.rules) < LOSSES {
         return;
     }
-    // In its own task, the command does not take the request id of the running statement.
-    let context = context.clone();
-    if let Ok(Err(error)) = tokio::spawn(async move { context.propose(Extension::Log(change)).await }).await {
+    if let Err(error) = context.propose_apart(Extension::Log(change).at(now_ms())).await {
         tracing::warn!(%error, "cannot add an entry to the log of a repository");
     }
 }

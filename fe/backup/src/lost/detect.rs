@@ -11,7 +11,8 @@ use coffer_fe_raft::duty::{Duty, Plan};
 use coffer_proto::ids::{BackendId, DbId, JobId, TabletId};
 use coffer_proto::v1;
 use coffer_proto::v1::upkeep_client::UpkeepClient;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::Result;
+use coffer_stdx::time::now_ms;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -103,10 +104,7 @@ pub(super) async fn refresh_all(context: &Context, databases: Vec<DbId>) -> Resu
         if context.meta.view(|state| tablets.iter().eq(recorded(state, db))) {
             continue;
         }
-        let (context, change) = (context.clone(), LostChange::Found { db, tablets });
-        // In its own task, the command does not take the request id of a running statement.
-        let proposing = tokio::spawn(async move { context.propose(Extension::Lost(change)).await });
-        proposing.await.map_err(|error| Error::bug(error.to_string()))??;
+        context.propose_apart(Extension::Lost(LostChange::Found { db, tablets }).at(now_ms())).await?;
     }
     Ok(())
 }

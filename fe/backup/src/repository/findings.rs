@@ -1,5 +1,6 @@
 //! Records what a listing or a read of recovery points reveals about a repository.
 
+use super::markers;
 use crate::context::Context;
 use crate::damage::{self, remembered};
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -159,7 +160,10 @@ impl Findings {
             writes.extend(
                 snapshots.map(|(id, problem)| (Duration::ZERO, open.record_metadata_damage(id, problem).boxed())),
             );
-            writes.extend(self.markers.iter().map(|markers| (MARKERS_TIMEOUT, open.store_markers(markers).boxed())));
+            let new = self.markers.iter().filter(|new| !new.is_empty());
+            writes.extend(
+                new.map(|new| (MARKERS_TIMEOUT, markers::store_misdated(context, repository.id, open, new).boxed())),
+            );
         }
         for (more_time, write) in writes {
             if let Err(error) = within_more("the repository", more_time, write).await {
@@ -186,11 +190,7 @@ impl Findings {
                 step: ArchiveStep::BaseLost { newest_job, reason },
                 now_ms: now_ms(),
             };
-            // In its own task, the command does not take the request id of the statement that found the gap. A retry of
-            // that statement after a failover would otherwise count as done.
-            let meta = context.meta.clone();
-            let proposing = tokio::spawn(async move { meta.propose(Command::Undo(change)).await });
-            match proposing.await.map_err(|error| Error::bug(error.to_string()))? {
+            match context.propose_apart(Command::Undo(change)).await {
                 Err(error) if error.kind() != ErrorKind::Conflict => return Err(error),
                 _ => recorded.warnings.push(warning),
             }

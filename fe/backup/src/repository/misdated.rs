@@ -66,8 +66,7 @@ impl MisdatedMarkers {
         self.unstored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether any markers were missing.
-    async fn store(&self, occasion: Occasion) -> Result<bool> {
+    async fn store(&self, occasion: Occasion) -> Result<()> {
         let (context, repository) = (&self.context, self.context.repository(occasion.repository)?);
         let known = self.unstored().remove(&occasion).filter(|(listed, _)| listed.elapsed() < LISTING_LIFETIME);
         let (listed, markers) = match known {
@@ -80,15 +79,16 @@ impl MisdatedMarkers {
                 unread.find(|error| error.kind() == ErrorKind::Denied).cloned().map_or(Ok(()), Err)?;
                 // The findings include the markers, but their failure may be that of another write.
                 if recorded.is_ok_and(|recorded| recorded.unstored.is_none()) {
-                    return Ok(!listing.points.new_markers().is_empty());
+                    return Ok(());
                 }
                 (Instant::now(), listing.points.new_markers().clone())
             }
         };
-        let storing = async { context.open(&repository).await?.store_markers(&markers).await };
+        let storing = async {
+            markers::store_misdated(context, repository.id, &context.open(&repository).await?, &markers).await
+        };
         let stored = within_more("the repository", READ_TIMEOUT, storing.boxed()).await;
-        let had_unmarked = !markers.is_empty();
-        stored.map(|()| had_unmarked).inspect_err(|_| _ = self.unstored().insert(occasion, (listed, markers)))
+        stored.inspect_err(|_| _ = self.unstored().insert(occasion, (listed, markers)))
     }
 }
 
@@ -111,11 +111,14 @@ impl Duty for MisdatedMarkers {
     async fn run(self, occasion: Occasion, _: u64) -> Result<()> {
         let (Occasion { repository, round, .. }, stored) = (occasion, self.store(occasion).await);
         self.context.state_of(repository).record_markers(ClockMarkers::Misdated, stored.as_ref().err());
-        let had_unmarked = stored?;
+        if stored.is_err() {
+            // The next listing may find nothing missing, because a copy has brought the markers or the backups were dropped.
+            return markers::log_missing(&self.context, repository).await.and(stored);
+        }
         let is_remembered = self.context.meta.view(|state| !state.history.corrections().is_empty());
         if is_remembered && occasion.misdated_backups == 0 {
             let is_final = occasion.recent_ms.is_none();
-            let stored = UndoChange::MarkersStored { repository, round, is_final, had_unmarked };
+            let stored = UndoChange::MarkersStored { repository, round, is_final };
             self.context.meta.propose(Command::Undo(stored)).await?;
         }
         Ok(())

@@ -115,9 +115,14 @@ pub(super) fn undo(state: &mut State, change: &UndoChange) -> Result<Outcome> {
         // `journal::observe` does the work.
         UndoChange::Expire => {}
         UndoChange::ClockStepped(step) => journal::clock_stepped(state, *step),
-        UndoChange::MarkersStored { repository, round, is_final, had_unmarked } => {
+        UndoChange::MarkersStored { repository, round, is_final } => {
             if state.repositories.contains_key(repository) {
-                state.history.corrections.note_marked(*repository, *round, *is_final, *had_unmarked, state.next_id);
+                state.history.corrections.note_marked(*repository, *round, *is_final, state.next_id);
+            }
+        }
+        UndoChange::MarkersMissing { repository } => {
+            if state.repositories.contains_key(repository) {
+                state.history.corrections.note_missing(*repository);
             }
         }
         UndoChange::GiveWay { tables, is_urgent, now_ms } => journal::give_way(state, tables, *is_urgent, *now_ms),

@@ -116,6 +116,7 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
             | UndoChange::Expire
             | UndoChange::ClockStepped(_)
             | UndoChange::MarkersStored { .. }
+            | UndoChange::MarkersMissing { .. }
             | UndoChange::GiveWay { .. }
             | UndoChange::Archive { .. }
             | UndoChange::Attach { .. }

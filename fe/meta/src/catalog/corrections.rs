@@ -40,12 +40,12 @@ pub struct Corrections {
     marked: BTreeMap<RepositoryId, Marked>,
     /// How often all repositories became due.
     round: u64,
-    /// How often each became due alone, as the target of a copy.
+    /// How often each became due alone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     repeats: BTreeMap<RepositoryId, u64>,
-    /// The repositories that have been listed at least once since the last correction.
+    /// Those that lacked markers, or could not be listed, since their last complete listing.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    once_marked: BTreeSet<RepositoryId>,
+    missing: BTreeSet<RepositoryId>,
 }
 
 impl Corrections {
@@ -68,6 +68,11 @@ impl Corrections {
         !self.is_empty() && !self.marked.contains_key(&repository)
     }
 
+    /// Whether [`UndoChange::MarkersMissing`](crate::command::UndoChange::MarkersMissing) would change anything.
+    pub fn is_missing_unlogged(&self, repository: RepositoryId) -> bool {
+        !self.is_empty() && !self.missing.contains(&repository)
+    }
+
     /// Grows whenever more markers may be due in the repository, so that the result of an earlier listing does not count.
     /// Read it before the listing, for [`UndoChange::MarkersStored`](crate::command::UndoChange::MarkersStored).
     pub fn round(&self, repository: RepositoryId) -> u64 {
@@ -77,25 +82,20 @@ impl Corrections {
     pub(crate) fn add(&mut self, correction: Correction) {
         self.all.push(correction);
         self.all.drain(..self.all.len().saturating_sub(MAX_CORRECTIONS));
-        self.once_marked.clear();
         self.make_all_due();
     }
 
-    /// While a repository lacks markers, a paused COPY or `cofferctl repository copy` may take misdated backups from it. So all
-    /// are due again if it `had_unmarked` ones, and after its first listing, because a statement may have marked them just before.
-    pub(crate) fn note_marked(
-        &mut self,
-        repository: RepositoryId,
-        round: u64,
-        is_final: bool,
-        had_unmarked: bool,
-        next_id: u64,
-    ) {
-        if self.is_empty() {
-            return;
+    pub(crate) fn note_missing(&mut self, repository: RepositoryId) {
+        if !self.is_empty() && self.missing.insert(repository) && self.marked.contains_key(&repository) {
+            self.make_due(repository);
         }
-        let (is_current, is_first) = (round == self.round(repository), self.once_marked.insert(repository));
-        if is_first || had_unmarked {
+    }
+
+    /// While a repository lacks markers, a paused COPY or `cofferctl repository copy` may take misdated backups from it. So the
+    /// others are due again once it has them.
+    pub(crate) fn note_marked(&mut self, repository: RepositoryId, round: u64, is_final: bool, next_id: u64) {
+        let is_current = !self.is_empty() && round == self.round(repository);
+        if self.missing.remove(&repository) {
             self.make_all_due();
         }
         if is_current {
@@ -110,7 +110,12 @@ impl Corrections {
         }
         self.marked.remove(&repository.id);
         self.repeats.remove(&repository.id);
-        self.once_marked.remove(&repository.id);
+        self.missing.remove(&repository.id);
+    }
+
+    fn make_due(&mut self, repository: RepositoryId) {
+        self.marked.remove(&repository);
+        *self.repeats.entry(repository).or_default() += 1;
     }
 
     fn make_all_due(&mut self) {
@@ -124,8 +129,7 @@ impl Corrections {
         let had_markers = self.marked.get(&job.spec.source).is_some_and(|marked| marked.next_id <= job.id.0);
         let brought_markers = had_markers && job.result.is_some();
         if !brought_markers && !self.is_empty() {
-            self.marked.remove(&job.spec.target);
-            *self.repeats.entry(job.spec.target).or_default() += 1;
+            self.make_due(job.spec.target);
         }
     }
 }

@@ -61,8 +61,9 @@ pub enum UndoChange {
         round: u64,
         /// Whether no further listing is needed.
         is_final: bool,
-        /// Whether the listing found misdated backups without markers.
-        #[serde(default)]
-        had_unmarked: bool,
+    },
+    /// The repository has misdated backups without markers, or could not be listed. It is logged before they are written.
+    MarkersMissing {
+        repository: RepositoryId,
     },
 }

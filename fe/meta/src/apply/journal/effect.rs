@@ -105,7 +105,8 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
             UndoChange::CommitOverwrite(_)
             | UndoChange::Attach { .. }
             | UndoChange::Detached { .. }
-            | UndoChange::MarkersStored { .. },
+            | UndoChange::MarkersStored { .. }
+            | UndoChange::MarkersMissing { .. },
         ) => {
             return None;
         }

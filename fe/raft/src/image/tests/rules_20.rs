@@ -41,12 +41,11 @@ fn sample_with_comparisons() -> State {
     for change in [Extension::CreateCopy(copy), Extension::EndCopy { job, end: CopyEnd::default() }] {
         apply(&mut state, &change.at(400_000)).into_result().unwrap();
     }
-    apply(
-        &mut state,
-        &Command::Undo(UndoChange::MarkersStored { repository, round: 2, is_final: true, had_unmarked: true }),
-    )
-    .into_result()
-    .unwrap();
+    for change in
+        [UndoChange::MarkersMissing { repository }, UndoChange::MarkersStored { repository, round: 2, is_final: true }]
+    {
+        apply(&mut state, &Command::Undo(change)).into_result().unwrap();
+    }
     state
 }
 

@@ -17,7 +17,7 @@ fn lacks(sample: &Sample, repository: RepositoryId) -> usize {
 
 fn mark(sample: &mut Sample, repository: RepositoryId) {
     let round = sample.state.history.corrections().round(repository);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true, had_unmarked: false }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
 }
 
 #[test]
@@ -28,11 +28,11 @@ fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged(
     assert_eq!((sample.state.history.clock().correction, lacks(&sample, repository)), (None, 1));
     let round = sample.state.history.corrections().round(repository);
     readings(&mut sample, &[2_000, 1_000]);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true, had_unmarked: false }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
     assert_eq!(lacks(&sample, repository), 2);
     let round = sample.state.history.corrections().round(repository);
     assert!(sample.state.history.corrections().is_unchecked(repository));
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false, had_unmarked: false }));
+    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false }));
     assert_eq!((sample.state.history.corrections().is_unchecked(repository), lacks(&sample, repository)), (false, 2));
     mark(&mut sample, repository);
     let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
@@ -45,29 +45,33 @@ fn the_others_are_due_again_when_a_repository_that_may_have_lacked_markers_gets_
     let mut sample = started();
     let (early, late) =
         (sample.repository, RepositoryId(sample.create(&Command::CreateRepository(new_repository("late")))));
-    for _ in 0..2 {
-        readings(&mut sample, &[105, 100]);
-        let due_after = [early, late, early, late].map(|id| {
-            mark(&mut sample, id);
-            [early, late].map(|id| sample.state.history.corrections().is_unchecked(id))
-        });
-        assert_eq!(due_after, [[false, true], [true, false], [false, false], [false, false]]);
+    let miss = Command::Undo(UndoChange::MarkersMissing { repository: late });
+    sample.ok(&miss);
+    assert_eq!(*sample.state.history.corrections(), Default::default());
+    readings(&mut sample, &[105, 100]);
+    let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
+    [early, late, added].into_iter().for_each(|id| mark(&mut sample, id));
+    assert_eq!([early, late, added].map(|id| lacks(&sample, id)), [0, 0, 0]);
+    // The listing that follows may be overtaken by the end of another one.
+    for is_overtaken in [false, true] {
+        sample.ok(&miss);
+        let round = sample.state.history.corrections().round(late);
+        sample.ok(&miss);
+        assert_eq!([early, late].map(|id| lacks(&sample, id)), [0, 1]);
+        if is_overtaken {
+            sample.ok(&Command::Undo(UndoChange::MarkersMissing { repository: early }));
+            mark(&mut sample, early);
+        }
+        sample.ok(&Command::Undo(UndoChange::MarkersStored { repository: late, round, is_final: true }));
+        assert_eq!([early, late].map(|id| lacks(&sample, id)), [1, usize::from(is_overtaken)]);
+        [early, late].into_iter().for_each(|id| mark(&mut sample, id));
     }
-    let round = sample.state.history.corrections().round(late);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored {
-        repository: late,
-        round,
-        is_final: true,
-        had_unmarked: true,
-    }));
-    assert_eq!([early, late].map(|id| lacks(&sample, id)), [2, 0]);
-    mark(&mut sample, early);
     let unmarked = RepositoryId(sample.create(&Command::CreateRepository(new_repository("unmarked"))));
     let lacks_after = [late, unmarked].map(|repository| {
         sample.ok(&Command::DropRepository { repository, leave: false });
         lacks(&sample, early)
     });
-    assert_eq!(lacks_after, [0, 2]);
+    assert_eq!(lacks_after, [0, 1]);
 }
 
 #[test]
