@@ -9,6 +9,7 @@
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::clock::{Clock, MAX_SKEW_MS, Step};
 use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::corrections;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
@@ -182,6 +183,15 @@ impl<'a> Dating<'a> {
 
     /// What this cluster can prove about the dates in a repository that [may lack markers](Self::may_lack_markers).
     pub(crate) fn correction(self, repository: &Repository) -> Option<Correction> {
+        self.correction_from(self.state.history.corrections().unmarked_in(repository.id), repository)
+    }
+
+    /// The same for a repository that should have all its markers. A listing with it reads the end of every segment.
+    pub(crate) fn full_correction(self, repository: &Repository) -> Option<Correction> {
+        self.correction_from(self.state.history.corrections().all(), repository)
+    }
+
+    fn correction_from(self, logged: &[corrections::Correction], repository: &Repository) -> Option<Correction> {
         let Dating { state, clock, now_ms } = self;
         let behind = |ids: &Range<u64>| {
             let backups = state.backup_history.keys().flat_map(|db| state.past_backups(*db, repository));
@@ -191,7 +201,7 @@ impl<'a> Dating<'a> {
                 behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect(),
             )
         };
-        let remembered = state.history.corrections().unmarked_in(repository.id).iter().map(|one| {
+        let remembered = logged.iter().map(|one| {
             let ahead = |right_until_ms| WrongClock::AheadBefore(one.ids.end, right_until_ms + MAX_AHEAD_MS);
             (one.right_until_ms.map_or_else(|| behind(&one.ids), ahead), one.corrected_ms)
         });

@@ -216,11 +216,17 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     check_markers(&db, &["ahead", "global_ahead"]).await
 }
 
+/// The problems and warnings about the markers of repositories.
+async fn clock_problems(site: &Site) -> Result<Vec<Vec<String>>> {
+    let mut rows = site.cluster.sql().table("SHOW PROC '/problems'").await?;
+    rows.retain(|row| row.iter().any(|cell| cell.starts_with("repository ")) && row.concat().contains("clock"));
+    Ok(rows)
+}
+
 /// Waits until no other repository has a problem or a warning about the clock.
 async fn check_only_unmarked(site: &Site, name: &str) -> Outcome {
     eventually("the other repositories have their markers", TIMEOUT, || async {
-        let mut rows = site.cluster.sql().table("SHOW PROC '/problems'").await?;
-        rows.retain(|row| row.iter().any(|cell| cell.starts_with("repository ")) && row.concat().contains("clock"));
+        let rows = clock_problems(site).await?;
         let [only] = &rows[..] else { anyhow::bail!("{rows:?}") };
         ensure!(only.contains(&format!("repository {name}")) && only.concat().contains("cannot record"), "{only:?}");
         Ok(())
@@ -229,7 +235,7 @@ async fn check_only_unmarked(site: &Site, name: &str) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_copy_is_marked_although_the_leader_never_wrote_the_markers_of_its_source() -> Outcome {
+async fn a_copy_of_a_copy_is_marked_when_its_source_is_and_a_later_arrival_within_a_day() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
     let (mut first, second, third) = (site.database("a").await?, site.database("b").await?, site.database("c").await?);
     let copy = async |from: &str, to: &str| {
@@ -247,21 +253,32 @@ async fn a_copy_of_a_copy_is_marked_although_the_leader_never_wrote_the_markers_
     first.load_and_back_up("ahead").await?;
     clock.lead_by(&site, 0).await?;
     check_only_unmarked(&site, "a").await?;
-    // From now on, each listing is the last one.
+    // The correction is no longer recent, so a repository is due only if another one lacked markers.
     clock.lead_by(&site, 3 * 86_400).await?;
     first.load("t", 1).await?;
 
     copy("a", "b").await?;
+    copy("a", "outside").await?;
     std::fs::remove_file(obstacle(&first))?;
     check_only_unmarked(&site, "b").await?;
     copy("b", "c").await?;
     std::fs::remove_file(obstacle(&third))?;
 
-    site.cluster.frontend().kill();
     std::fs::remove_file(obstacle(&second))?;
-    copy("a", "b").await?;
-    site.cluster.frontend().start()?;
-    check_markers(&third, &["ahead"]).await
+    check_markers(&third, &["ahead"]).await?;
+
+    let fourth = site.database("late").await?;
+    eventually("no repository is due", TIMEOUT, || async {
+        let rows = clock_problems(&site).await?;
+        ensure!(rows.is_empty(), "{rows:?}");
+        Ok(())
+    })
+    .await?;
+    // The cluster does not know this repository, so it never gets its markers.
+    copy("outside", "late").await?;
+    std::fs::remove_file(obstacle(&fourth))?;
+    clock.lead_by(&site, 4 * 86_400).await?;
+    check_markers(&fourth, &["ahead"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,8 @@
 //! Marks the backups that a wrong clock dated in every writable repository, however long that takes.
 //!
-//! A repository is listed when the clock is corrected, and again whenever a backup from before the correction has ended. The
-//! last listing follows when the log stops treating the correction as recent, so that it sees every write that was in
-//! flight.
+//! A repository is listed when the clock is corrected, and again whenever a backup from before the correction has ended. It
+//! stays due until the log stops treating the correction as recent, so that a listing sees every write that was in flight.
+//! From then on it is rechecked daily, because the log knows nothing of what `cofferctl` copies into it.
 
 use super::markers;
 use super::points::{self, READ_TIMEOUT};
@@ -27,6 +27,9 @@ use tokio::time::Instant;
 
 /// For this long, a retry writes the markers from the last listing. A new one notices if their snapshots were dropped.
 const LISTING_LIFETIME: Duration = Duration::from_secs(900);
+const RECHECK_INTERVAL_MS: u64 = 86_400_000;
+/// A failed recheck is not a problem of the repository, so its retries need no hurry.
+const RECHECK_BACKOFF: Policy = Policy { attempts: u32::MAX, first_ms: 60_000, max_ms: 3_600_000 };
 
 #[derive(Clone)]
 pub(crate) struct MisdatedMarkers {
@@ -45,15 +48,22 @@ pub(crate) struct Occasion {
     misdated_backups: usize,
     /// It changes with each correction, and whenever a copy may have brought misdated backups.
     round: u64,
+    /// The current day, unless the repository is due.
+    recheck_day: Option<u64>,
 }
 
 impl Occasion {
-    fn of(state: &State, repository: &Repository, now_ms: u64) -> Occasion {
+    fn of(state: &State, repository: &Repository, now_ms: u64) -> Option<Occasion> {
+        let is_due = Dating::by_log(state).may_lack_markers(repository);
+        if !is_due && (repository.read_only || state.history.corrections().is_empty()) {
+            return None;
+        }
         let (dating, recent_ms) = (Dating::at(state, now_ms), state.history.clock().correction.map(|step| step.to_ms));
         let running = state.backups.values().filter(|job| job.repository == repository.id && !job.state.is_over());
         let misdated_backups = running.filter(|job| dating.of_running_backup(job).is_wrong).count();
         let round = state.history.corrections().round(repository.id);
-        Occasion { repository: repository.id, recent_ms, misdated_backups, round }
+        let recheck_day = (!is_due).then_some(now_ms / RECHECK_INTERVAL_MS);
+        Some(Occasion { repository: repository.id, recent_ms, misdated_backups, round, recheck_day })
     }
 }
 
@@ -72,7 +82,10 @@ impl MisdatedMarkers {
         let (listed, markers) = match known {
             Some(known) => known,
             None => {
-                let (listing, findings) = points::read(context, &repository, &Scope::ALL.best_at(u64::MAX)).await?;
+                let scope = Scope::ALL.best_at(u64::MAX);
+                let (listing, findings) =
+                    points::read_corrected(context, &repository, &scope, |dating, one| dating.full_correction(one))
+                        .await?;
                 let recorded = listing.record(context, findings).await;
                 // A snapshot that may not be read is intact, so its date will count again.
                 let mut unread = listing.snapshots.iter().flat_map(|one| &one.damage);
@@ -96,8 +109,7 @@ impl Duty for MisdatedMarkers {
     type Key = Occasion;
 
     fn plan(&mut self, state: &State, plan: &mut Plan<'_, Occasion>) {
-        let repositories = state.repositories.values().filter(|one| Dating::by_log(state).may_lack_markers(one));
-        let due = Vec::from_iter(repositories.map(|one| Occasion::of(state, one, plan.now_ms())));
+        let due = Vec::from_iter(state.repositories.values().filter_map(|one| Occasion::of(state, one, plan.now_ms())));
         self.unstored().retain(|occasion, _| due.contains(occasion));
         for occasion in due {
             if plan.has_waited(&occasion, Duration::MAX)
@@ -110,6 +122,10 @@ impl Duty for MisdatedMarkers {
 
     async fn run(self, occasion: Occasion, _: u64) -> Result<()> {
         let (Occasion { repository, round, .. }, stored) = (occasion, self.store(occasion).await);
+        if occasion.recheck_day.is_some() {
+            // If it found markers missing, the repository is due now.
+            return stored;
+        }
         self.context.state_of(repository).record_markers(ClockMarkers::Misdated, stored.as_ref().err());
         if stored.is_err() {
             // The next listing may find nothing missing, because a copy has brought the markers or the backups were dropped.
@@ -124,7 +140,7 @@ impl Duty for MisdatedMarkers {
         Ok(())
     }
 
-    fn backoff(_: &Occasion) -> Policy {
-        markers::BACKOFF
+    fn backoff(occasion: &Occasion) -> Policy {
+        if occasion.recheck_day.is_some() { RECHECK_BACKOFF } else { markers::BACKOFF }
     }
 }

@@ -62,7 +62,7 @@ pub enum UndoChange {
         /// Whether no further listing is needed.
         is_final: bool,
     },
-    /// The repository has misdated backups without markers, or could not be listed. It is logged before they are written.
+    /// The repository has misdated backups without markers, or could not be listed. It is logged before any marker is written.
     MarkersMissing {
         repository: RepositoryId,
     },
