@@ -9,7 +9,6 @@
 use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::clock::{Clock, MAX_SKEW_MS, Step};
 use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::catalog::corrections;
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::JobId;
@@ -181,17 +180,9 @@ impl<'a> Dating<'a> {
         !repository.read_only && (!unmarked.is_empty() || self.unremembered_correction().is_some())
     }
 
-    /// What this cluster can prove about the dates in a repository that [may lack markers](Self::may_lack_markers).
+    /// What this cluster can prove about the dates in a repository. A copy may have brought backups without their markers
+    /// since the repository was last listed.
     pub(crate) fn correction(self, repository: &Repository) -> Option<Correction> {
-        self.correction_from(self.state.history.corrections().unmarked_in(repository.id), repository)
-    }
-
-    /// The same for a repository that should have all its markers. A listing with it reads the end of every segment.
-    pub(crate) fn full_correction(self, repository: &Repository) -> Option<Correction> {
-        self.correction_from(self.state.history.corrections().all(), repository)
-    }
-
-    fn correction_from(self, logged: &[corrections::Correction], repository: &Repository) -> Option<Correction> {
         let Dating { state, clock, now_ms } = self;
         let behind = |ids: &Range<u64>| {
             let backups = state.backup_history.keys().flat_map(|db| state.past_backups(*db, repository));
@@ -201,7 +192,7 @@ impl<'a> Dating<'a> {
                 behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect(),
             )
         };
-        let remembered = logged.iter().map(|one| {
+        let remembered = state.history.corrections().all().iter().map(|one| {
             let ahead = |right_until_ms| WrongClock::AheadBefore(one.ids.end, right_until_ms + MAX_AHEAD_MS);
             (one.right_until_ms.map_or_else(|| behind(&one.ids), ahead), one.corrected_ms)
         });
@@ -211,7 +202,7 @@ impl<'a> Dating<'a> {
             true => (WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS), step.to_ms),
             false => (behind(&clock.ids_while_behind), step.to_ms),
         });
-        let mut all = (!repository.read_only).then(|| remembered.chain(recent))?;
+        let mut all = remembered.chain(recent);
         let first = all.next().map(|(wrong, corrected_ms)| Correction::new(&state.cluster_id, wrong, corrected_ms))?;
         Some(all.fold(first, |known, (wrong, corrected_ms)| known.and(wrong, corrected_ms)))
     }

@@ -3,6 +3,7 @@
 use super::database::{DatabasePoints, RecoveryPoints};
 use super::model::{Mark, Markers, Marks, Stored};
 use super::{bases, lags};
+use crate::format::head::CompactHead;
 use crate::format::layout::SnapshotId;
 use crate::repository::Repository;
 use crate::repository::objects::concurrently;
@@ -51,6 +52,16 @@ impl Correction {
     pub fn and(mut self, clock: WrongClock, corrected_ms: u64) -> Correction {
         self.clocks.insert(self.clocks.partition_point(|(_, ms)| *ms <= corrected_ms), (clock, corrected_ms));
         self
+    }
+
+    /// Whether a wrong clock may have dated part of the segment. Only its records can tell.
+    pub(super) fn may_concern(&self, head: &CompactHead) -> bool {
+        let has_job = |(clock, _): &(WrongClock, u64)| match clock {
+            WrongClock::Ahead(_) => true,
+            WrongClock::AheadBefore(next_job, _) => head.job < *next_job,
+            WrongClock::Behind(jobs, _) => jobs.contains(&head.job),
+        };
+        head.source().0 == self.cluster_id && self.clocks.iter().any(has_job)
     }
 
     /// Markers for the cluster's `points` that a wrong clock dated, and that have none yet.

@@ -71,11 +71,16 @@ impl Repository {
                 self.survey_databases(self.databases_in(all, listed, scope).await?, &marks, best_at_ms).await?;
             let points = |surveyed, marks: &Marks| RecoveryPoints::new(listed, surveyed, unreadable.clone(), marks);
             let mut new = Markers::default();
-            if correction().is_some() {
-                surveyed = self.survey_databases(surveyed, &marks, None).await?;
+            if let Some(known) = correction() {
+                let is_concerned = surveyed.iter().flatten().any(|one| known.may_concern(&one.segment.head));
+                if is_concerned {
+                    surveyed = self.survey_databases(surveyed, &marks, None).await?;
+                }
                 new = correction().map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
                 new.0.iter().for_each(|(one, mark)| marks.entry(one.clone()).or_default().add(*mark));
-                surveyed = self.survey_databases(surveyed, &marks, None).await?;
+                if is_concerned {
+                    surveyed = self.survey_databases(surveyed, &marks, None).await?;
+                }
             }
             // An unmounted file system would look like the end of the archive.
             self.check_there().await?;

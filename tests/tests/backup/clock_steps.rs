@@ -194,7 +194,11 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     assert!(sees_lead().await?);
     clock.lead_by(&site, 0).await?;
     check_reports(&site, "SHOW PROC '/problems'", true).await?;
-    assert!(!sees_lead().await?);
+    eventually("the backend's clock has stepped too", TIMEOUT, || async {
+        ensure!(!sees_lead().await?, "the doctor sees a lead");
+        Ok(())
+    })
+    .await?;
     db.run("COPY SNAPSHOT ahead FROM d TO offsite PROPERTIES ('wait' = 'true')").await?;
     std::fs::remove_file(copy.root().join("archive/misdated/snapshots"))?;
     check_markers(&copy, &["ahead"]).await?;
@@ -278,7 +282,12 @@ async fn a_copy_of_a_copy_is_marked_when_its_source_is_and_a_later_arrival_withi
     copy("outside", "late").await?;
     std::fs::remove_file(obstacle(&fourth))?;
     clock.lead_by(&site, 4 * 86_400).await?;
-    check_markers(&fourth, &["ahead"]).await
+    check_markers(&fourth, &["ahead"]).await?;
+
+    let (mut sql, location) = (site.cluster.sql(), site.cluster.location("outside"));
+    sql.run(&format!("CREATE READ ONLY REPOSITORY outside WITH LOCAL ON LOCATION '{location}'")).await?;
+    assert_eq!(sql.query("SHOW RECOVERY POINTS ON outside").await?[0].get("State"), "MISDATED");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

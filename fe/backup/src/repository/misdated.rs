@@ -82,10 +82,7 @@ impl MisdatedMarkers {
         let (listed, markers) = match known {
             Some(known) => known,
             None => {
-                let scope = Scope::ALL.best_at(u64::MAX);
-                let (listing, findings) =
-                    points::read_corrected(context, &repository, &scope, |dating, one| dating.full_correction(one))
-                        .await?;
+                let (listing, findings) = points::read(context, &repository, &Scope::ALL.best_at(u64::MAX)).await?;
                 let recorded = listing.record(context, findings).await;
                 // A snapshot that may not be read is intact, so its date will count again.
                 let mut unread = listing.snapshots.iter().flat_map(|one| &one.damage);

@@ -8,7 +8,7 @@ use coffer_fe_cluster::repositories::within_more;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
-use coffer_repo::points::{self, Correction, RecoveryPoint, RecoveryPoints};
+use coffer_repo::points::{self, RecoveryPoint, RecoveryPoints};
 use coffer_repo::view::{Infos, Scope};
 use coffer_repo::{Listed, SnapshotId, Stray};
 use coffer_stdx::Result;
@@ -62,22 +62,12 @@ pub(crate) async fn list_in(context: &Context, repository: &Repository, scope: &
 
 /// The points in `scope`. Recording the findings is left to the caller.
 pub(crate) async fn read(context: &Context, repository: &Repository, scope: &Scope) -> Result<(Listing, Findings)> {
-    read_corrected(context, repository, scope, |dating, repository| dating.correction(repository)).await
-}
-
-/// Like [`read`], with the caller's choice of the wrong clocks to look for.
-pub(super) async fn read_corrected(
-    context: &Context,
-    repository: &Repository,
-    scope: &Scope,
-    correction: fn(Dating<'_>, &Repository) -> Option<Correction>,
-) -> Result<(Listing, Findings)> {
     let state = context.meta.view(State::clone);
     let (open, labels) = open_for_listing(context, repository).await?;
     let (snapshots, strays, infos) =
         within_more("the repository", listing_time(&labels), labels.with_infos(scope)).await?;
     // Read the clock after the archive, so that a record written meanwhile is not dated in the future.
-    let correction = || correction(Dating::at(&state, now_ms()), repository);
+    let correction = || Dating::at(&state, now_ms()).correction(repository);
     let reading = open.corrected_points(&snapshots, points::Scope::Of(scope), &correction);
     let points = within_more("the repository", READ_TIMEOUT, reading).await?;
     let (findings, later_state) =

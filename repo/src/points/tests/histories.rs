@@ -306,6 +306,10 @@ async fn markers_that_are_written_after_the_wrong_times_have_passed_leave_later_
             world.repository.corrected_points(&listed, Scope::All, &|| Some(correction.clone())).await.unwrap();
         assert!(points.iter().any(RecoveryPoint::is_range));
         assert_eq!(Vec::from_iter(points.iter().filter(|one| one.misdated).map(|one| &one.snapshot)), [&wrong]);
+        // A listing for one time skips most segments, but none that the wrong clock may have dated.
+        let (newest, known) = (crate::view::Scope::ALL.best_at(u64::MAX), || Some(correction.clone()));
+        let partial = world.repository.corrected_points(&listed, Scope::Of(&newest), &known).await.unwrap();
+        assert!(partial.new_markers().0.keys().eq(points.new_markers().0.keys()));
     }
 }
 
