@@ -210,6 +210,7 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     db.load("t", 1).await?;
     site.cluster.crash(&site.cluster.frontend().name).await?;
     check_reports(&site, "SHOW PROC '/problems'", true).await?;
+    db.check_refused("DISMISS MISDATED MARKERS ON d", "Cannot dismiss markers").await?;
     let mut sql = db.sql();
     sql.run("DROP REPOSITORY d").await?;
     assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("cannot record that the leader's clock"));

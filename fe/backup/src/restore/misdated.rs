@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::repository::points::{self, READ_TIMEOUT};
 use coffer_fe_cluster::repositories::within_more;
+use coffer_repo::view::Scope;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 
@@ -15,7 +16,10 @@ pub async fn dismiss(context: &Context, name: &str, label: Option<&str>) -> Resu
         )));
     }
     // The listing stores the markers that are due, which would otherwise appear afterwards.
-    let listing = points::list(context, &repository, None).boxed().await?;
+    let (listing, findings) = points::read(context, &repository, &Scope::ALL).boxed().await?;
+    if let Some(error) = listing.record(context, findings).await?.unstored {
+        return Err(Error::new(error.kind(), format!("Cannot dismiss markers in repository {name}: {error}")));
+    }
     let count = within_more("the repository", READ_TIMEOUT, listing.open.dismiss_markers(label).boxed()).await?;
     if let Some(label) =
         label.filter(|label| count == 0 && listing.snapshots.iter().all(|one| one.entry.label != *label))
