@@ -155,14 +155,18 @@ impl Clock {
         self.lags.in_repositories()
     }
 
-    /// Markers cover only the wrong times that lie in the future at a correction. If the clock was ahead for longer than
-    /// its error, the earlier ones are a lag.
-    pub(crate) fn note_passed_times(&mut self, Redating { undone, step }: &Redating) {
-        if let Some(jump) = undone.first().filter(|jump| jump.to_ms < step.to_ms) {
+    /// Markers cover only the wrong times that lie in the future at a correction, and a partial one gets none. The others
+    /// are a lag. It begins at the jump that has the size of the step, or else at the oldest, because later ones may be shutdowns.
+    pub(crate) fn note_unmarked_times(&mut self, Redating { undone, step }: &Redating) {
+        let earlier = self.jumps.iter().filter(|jump| undone.first().is_some_and(|first| jump.from_ms < first.from_ms));
+        let jumps = Vec::from_iter(earlier.chain(undone));
+        let cause = jumps.iter().find(|jump| jump.matches(step)).or(jumps.first());
+        let end_ms = if self.is_partial { step.from_ms + TICK_MS } else { step.to_ms };
+        if let Some(jump) = cause.filter(|jump| jump.to_ms < end_ms) {
             // The time since the reading before hides part of the step.
             let late_ms = step.size_ms() + 2 * TICK_MS;
             let start_ms = jump.from_ms.max(jump.to_ms.saturating_sub(late_ms));
-            self.lags.note_redated(Lag::late(start_ms, step.to_ms, late_ms));
+            self.lags.note_redated(Lag::late(start_ms, end_ms, late_ms));
         }
     }
 

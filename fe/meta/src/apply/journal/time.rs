@@ -25,7 +25,7 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 redate_history(state, &redating, now_ms);
                 redate_backups(state, &redating);
                 if state.rules >= COMPARISONS {
-                    state.history.clock.note_passed_times(&redating);
+                    state.history.clock.note_unmarked_times(&redating);
                 }
                 let clock = &state.history.clock;
                 if !clock.is_partial {

@@ -104,6 +104,27 @@ fn a_clock_that_was_behind_leaves_a_lag_unless_it_leaves_a_correction() {
     }
 }
 
+/// The clock is 20 minutes ahead for a commit at the given minute. The other jumps are shutdowns.
+#[test]
+fn a_shutdown_does_not_hide_that_the_clock_was_ahead() {
+    let cases = [
+        ("with the error", &[6_200, 6_180][..], 6_200),
+        ("after the error", &[6_020, 6_025, 6_200, 6_180], 6_025),
+        ("a short one after it", &[6_020, 6_025, 6_060, 6_040], 6_025),
+        ("with the error and after it", &[6_200, 6_205, 6_240, 6_220], 6_205),
+    ];
+    for (shutdown, minutes, dated) in cases {
+        let mut sample = started();
+        minutes.iter().for_each(|minute| expire(&mut sample, minute * 60_000));
+        let lags = sample.state.history.clock().repository_lags();
+        let advised = coffer_stdx::time::Lag::including_time(&lags, (dated - 20) * 60_000);
+        assert!(advised.is_some_and(|ms| ms >= dated * 60_000), "{shutdown}: {lags:?}");
+    }
+    let mut sample = started();
+    [6_200, 6_205, 6_225, 6_206].iter().for_each(|minute| expire(&mut sample, minute * 60_000));
+    assert_eq!(sample.state.history.clock().repository_lags(), [], "the step has the size of the last jump");
+}
+
 /// A repository may not have its marker yet, and holds the times that it covers whatever the clock does next.
 #[test]
 fn a_large_step_back_keeps_the_later_lags_for_the_repositories() {
