@@ -94,6 +94,8 @@ async fn backends_compute_what_a_query_does_for_every_model_type_and_version() -
         let refusal = sql.error(&format!("ADMIN CHECKSUM TABLE t {clause}")).await?;
         assert!(refusal.message.contains(error), "{refusal}");
     }
+    sql.run("CREATE VIEW seen AS SELECT 1 AS one").await?;
+    assert!(sql.error("ADMIN CHECKSUM TABLE seen").await?.message.contains("it is a view"));
     sql.run("CREATE USER guest").await?;
     assert_eq!(cluster.sql().as_user("guest", "").error("ADMIN CHECKSUM TABLE d.t").await?.code, 1142);
 

@@ -83,6 +83,13 @@ pub async fn of_tables(
 
 impl Plan {
     fn add_table(&mut self, state: &State, current: Option<&str>, asked: &ChecksumTable) -> Result<()> {
+        if let Some(view) = state.database_or_current(asked.table.database.as_deref(), current)?.view(&asked.table.name)
+        {
+            return Err(Error::invalid(format!(
+                "Cannot compute the checksums of '{}': it is a view; name its tables, or use SELECT checksum(...)",
+                view.name
+            )));
+        }
         let (database, table) = state.table(&asked.table, current)?;
         if state.attachments.contains_key(&database.id) {
             return Err(Error::invalid(format!(
