@@ -164,24 +164,19 @@ impl<'a> Dating<'a> {
     fn of_own_backup(self, job: JobId, timestamp: &str, latest_ms: u64) -> Date {
         let (behind, is_after) = (&self.clock.ids_while_behind, |ms: u64| *timestamp > *timestamp_text(ms));
         let was_ahead = job.0 < behind.start && is_after(latest_ms.saturating_add(MAX_SKEW_MS));
-        let is_marked = self
-            .state
-            .history
-            .corrections()
-            .all()
-            .iter()
-            .any(|one| one.ids.contains(&job.0) && one.right_until_ms.is_none_or(|ms| is_after(ms + MAX_AHEAD_MS)));
+        let is_marked = self.state.history.corrections().iter().any(|one| {
+            one.ids.contains(&job.0) && one.ahead_ms.as_ref().is_none_or(|times| is_after(times.start + MAX_AHEAD_MS))
+        });
         Date { is_wrong: was_ahead || behind.contains(&job.0) || is_marked, ..self.of_time(latest_ms) }
     }
 
-    /// Whether a writable repository may have backups that a wrong clock dated, and no markers for them.
-    pub(crate) fn may_lack_markers(self, repository: &Repository) -> bool {
-        let unmarked = self.state.history.corrections().unmarked_in(repository.id);
-        !repository.read_only && (!unmarked.is_empty() || self.unremembered_correction().is_some())
+    /// Whether the log knows of a correction, so that the repository must have markers for the backups that it concerns.
+    pub(crate) fn needs_markers(self, repository: &Repository) -> bool {
+        let has_corrections = !self.state.history.corrections().is_empty() || self.unremembered_correction().is_some();
+        !repository.read_only && has_corrections
     }
 
-    /// What this cluster can prove about the dates in a repository. A copy may have brought backups without their markers
-    /// since the repository was last listed.
+    /// What this cluster can prove about the dates in a repository.
     pub(crate) fn correction(self, repository: &Repository) -> Option<Correction> {
         let Dating { state, clock, now_ms } = self;
         let behind = |ids: &Range<u64>| {
@@ -192,9 +187,12 @@ impl<'a> Dating<'a> {
                 behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect(),
             )
         };
-        let remembered = state.history.corrections().all().iter().map(|one| {
-            let ahead = |right_until_ms| WrongClock::AheadBefore(one.ids.end, right_until_ms + MAX_AHEAD_MS);
-            (one.right_until_ms.map_or_else(|| behind(&one.ids), ahead), one.corrected_ms)
+        let remembered = state.history.corrections().iter().map(|one| {
+            let ahead = |times: &Range<u64>| {
+                // A clock that runs on for longer without a reading in the log counts as having jumped.
+                WrongClock::AheadBefore(one.ids.end, times.start + MAX_AHEAD_MS + 1..times.end + MAX_SKEW_MS)
+            };
+            (one.ahead_ms.as_ref().map_or_else(|| behind(&one.ids), ahead), one.corrected_ms)
         });
         // A further step that the log has yet to see would make right times look like future ones.
         let recent = self.unremembered_correction().filter(|step| clock.at(now_ms).correction == Some(*step));

@@ -9,8 +9,8 @@ use crate::leftovers::Leftovers;
 use crate::notification::transitions::Transitions;
 use crate::repository::audit;
 use crate::repository::index::Indexes;
-use crate::repository::lags::LagMarkers;
 use crate::repository::misdated::MisdatedMarkers;
+use crate::repository::wrong_times::WrongTimeMarkers;
 use crate::restore::kind::Restoring;
 use crate::schedule::destination::Role;
 use crate::schedule::runner::Schedules;
@@ -72,7 +72,7 @@ pub(crate) fn jobs_and_upkeep(duties: Duties, context: &Context, monitor: &Monit
         .with(Counted(Activity::Health, TabletScans(context.clone(), monitor.clone())))
         .with(Counted(Activity::Audit, audit::AfterDamage(context.clone())))
         .with(Counted(Activity::Audit, audit::Bases { context: context.clone(), checked: Default::default() }))
-        .with(Counted(Activity::Audit, LagMarkers(context.clone())))
+        .with(Counted(Activity::Audit, WrongTimeMarkers(context.clone())))
         .with(Counted(Activity::Audit, MisdatedMarkers::new(context.clone())))
         .with(Counted(Activity::Index, Indexes(context.clone())))
         .with(attachment::Detachments(context.clone()))

@@ -24,9 +24,10 @@ pub fn exact_time(ms: u64) -> String {
 
 impl State {
     /// Whether a new snapshot needs a [`LOG_ID`](coffer_stdx::snapshot_keys::LOG_ID). Once the clock has gone back, dates no
-    /// longer give the order of snapshots.
+    /// longer give the order of snapshots. Recovered metadata may have lost such a step, although the repositories know of it.
     pub fn needs_log_ids(&self) -> bool {
-        self.rules >= feature_version::COMPARISONS && self.history.clock.ids_while_behind.start > 0
+        let may_have_stepped_back = self.history.clock.ids_while_behind.start > 0 || self.recovery.epoch() > 0;
+        self.rules >= feature_version::COMPARISONS && may_have_stepped_back
     }
 
     /// The table with the partitions and versions that it had at `at_ms`, and its current columns and replicas.

@@ -318,7 +318,6 @@ impl Archives<'_> {
             target.list_small(&target.layout.misdated()).await?.into_iter().map(|marker| marker.path).collect();
         let paths =
             offered.iter().map(|one| format!("{}/{}", target.layout.root(), source.layout.below_root(&one.path)));
-        let write = |path: String| async move { target.put_small(&path, b"misdated\n".to_vec()).await }.boxed();
-        concurrently(paths.filter(|path| !stored.contains(path)).collect(), write).await.map(drop)
+        target.put_markers(paths.filter(|path| !stored.contains(path)).collect()).await
     }
 }

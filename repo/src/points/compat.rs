@@ -1,7 +1,8 @@
 //! Released functions that Coffer itself no longer calls, on top of recovery points.
 
+use super::corrections::{Correction, WrongClock};
 use super::database::RecoveryPoints;
-use super::misdated::{Correction, WrongClock};
+use super::misdated::new_markers;
 use super::model::{Condition, RecoveryPoint};
 use super::survey::Scope;
 use crate::archive::replay::Replay;
@@ -73,7 +74,7 @@ impl Repository {
         clock: &WrongClock,
         corrected_ms: u64,
     ) -> Result<bool> {
-        let markers = Correction::new(cluster_id, clock.clone(), corrected_ms).markers(points);
+        let markers = new_markers(&[Correction::new(cluster_id, clock.clone(), corrected_ms)], points);
         self.store_markers(&markers).await.map(|()| !markers.0.is_empty())
     }
 }

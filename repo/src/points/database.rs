@@ -71,6 +71,12 @@ impl RecoveryPoints {
         RecoveryPoints { databases, new_markers: Markers::default(), dismissed }
     }
 
+    /// The segments of each database that has any.
+    pub(super) fn into_segments(self) -> Vec<Vec<Surveyed>> {
+        let all = self.databases.into_values().map(|database| Arc::unwrap_or_clone(database.segments));
+        all.filter(|own| !own.is_empty()).collect()
+    }
+
     /// Adds the lags that have markers, by cluster id.
     pub(super) fn with_lags(mut self, all: BTreeMap<String, BTreeSet<Lag>>) -> RecoveryPoints {
         let all = BTreeMap::from_iter(all.into_iter().map(|(cluster_id, lags)| (cluster_id, Arc::new(lags))));

@@ -1,10 +1,8 @@
 //! Markers for the lags of a cluster's clock. They tell other clusters of a lag that was noticed after a database's last record.
 
 use crate::repository::Repository;
-use crate::repository::objects::concurrently;
 use coffer_stdx::Result;
 use coffer_stdx::time::Lag;
-use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// By cluster id.
@@ -15,8 +13,7 @@ impl Repository {
     pub async fn store_lags(&self, cluster_id: &str, lags: &[Lag]) -> Result<()> {
         let stored = parse(&self.marker_names().await?).remove(cluster_id).unwrap_or_default();
         let new = lags.iter().filter(|lag| !stored.iter().any(|known| covers(known, lag)));
-        let write = |path: String| async move { self.put_small(&path, b"misdated\n".to_vec()).await }.boxed();
-        concurrently(new.map(|lag| self.lag_marker(cluster_id, lag)).collect(), write).await.map(drop)
+        self.put_markers(new.map(|lag| self.lag_marker(cluster_id, lag)).collect()).await
     }
 
     /// Deletes the markers of lags that have grown since. That leaves about as many as the clusters' logs have.

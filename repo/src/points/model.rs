@@ -148,8 +148,9 @@ pub(super) struct Mark {
 }
 
 impl Mark {
+    /// Of two corrections, keeps the one that leaves fewer times trusted.
     pub(super) fn add(&mut self, other: Mark) {
-        (self.ahead, self.behind) = (other.ahead.or(self.ahead), other.behind.or(self.behind));
+        (self.ahead, self.behind) = (self.ahead.into_iter().chain(other.ahead).min(), self.behind.max(other.behind));
     }
 }
 
@@ -164,6 +165,10 @@ impl Markers {
     /// Whether there is nothing to store.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(super) fn add_to(&self, marks: &mut Marks) {
+        self.0.iter().for_each(|(one, mark)| marks.entry(one.clone()).or_default().add(*mark));
     }
 }
 

@@ -1,9 +1,10 @@
 //! Reads the facts from which recovery points are computed. No data file is read, and few records.
 
 use super::bases::{self, Base};
+use super::corrections::{self, Correction};
 use super::database::RecoveryPoints;
-use super::misdated::{Correction, marks_in};
-use super::model::{Markers, Marks, Read, RecoveryPoint, Stored, Surveyed};
+use super::misdated::{self, marks_in};
+use super::model::{Marks, Read, RecoveryPoint, Stored, Surveyed};
 use super::segment::renames_in;
 use super::{compute, lags, route};
 use crate::archive::segment::{Segment, Segments, unless_outage};
@@ -46,7 +47,7 @@ pub enum Scope<'a> {
 type RenamesBySegment = BTreeMap<PackPrefix, Renames>;
 
 impl Repository {
-    /// The recovery points of the `listed` snapshots and of the archive.
+    /// The recovery points of the `listed` snapshots and of the archive, under the [stored corrections](Repository::store_correction).
     ///
     /// With a [summary cache](Repository::with_summary_cache), a repeated call reads no segment outside `scope`.
     pub async fn recovery_points(&self, listed: &[Listed], scope: Scope<'_>) -> Result<RecoveryPoints> {
@@ -67,33 +68,33 @@ impl Repository {
             let names = if all.has_misdated { self.marker_names().await? } else { Vec::new() };
             let (mut marks, unreadable) = (marks_in(&names), all.unreadable.clone());
             let best_at_ms = if let Scope::Of(scope) = scope { scope.best_at_ms } else { None };
-            let mut surveyed =
-                self.survey_databases(self.databases_in(all, listed, scope).await?, &marks, best_at_ms).await?;
-            let points = |surveyed, marks: &Marks| RecoveryPoints::new(listed, surveyed, unreadable.clone(), marks);
-            let mut new = Markers::default();
-            if let Some(known) = correction() {
-                let is_concerned = surveyed.iter().flatten().any(|one| known.may_concern(&one.segment.head));
-                if is_concerned {
-                    surveyed = self.survey_databases(surveyed, &marks, None).await?;
-                }
-                new = correction().map(|known| known.markers(&points(surveyed.clone(), &marks))).unwrap_or_default();
-                new.0.iter().for_each(|(one, mark)| marks.entry(one.clone()).or_default().add(*mark));
-                if is_concerned {
-                    surveyed = self.survey_databases(surveyed, &marks, None).await?;
-                }
+            let survey = async |databases, marks: &Marks| {
+                let surveyed = self.survey_databases(databases, marks, best_at_ms).await;
+                surveyed.map(|surveyed| RecoveryPoints::new(listed, surveyed, unreadable.clone(), marks))
+            };
+            let mut points = survey(self.databases_in(all, listed, scope).await?, &marks).await?;
+            let new_markers = misdated::new_markers(&corrections::known(&names, correction()), &points);
+            if !new_markers.is_empty() {
+                new_markers.add_to(&mut marks);
+                points = survey(points.into_segments(), &marks).await?;
             }
             // An unmounted file system would look like the end of the archive.
             self.check_there().await?;
-            Ok(RecoveryPoints { new_markers: new, ..points(surveyed, &marks) }.with_lags(lags::parse(&names)))
+            Ok(RecoveryPoints { new_markers, ..points }.with_lags(lags::parse(&names)))
         })
     }
 
     /// Like [`Repository::corrected_points`], for the `listed` snapshots without the archive.
     pub async fn snapshot_points(&self, listed: &[Listed], correction: Option<Correction>) -> Result<RecoveryPoints> {
+        let names = self.marker_names().await?;
         let (mut marks, points) =
-            (self.marks().await?, |marks: &Marks| RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), marks));
-        let new_markers = correction.map(|known| known.markers(&points(&marks))).unwrap_or_default();
-        marks.extend(new_markers.0.clone());
+            (marks_in(&names), |marks: &Marks| RecoveryPoints::new(listed, Vec::new(), BTreeSet::new(), marks));
+        let as_marked = points(&marks);
+        let new_markers = misdated::new_markers(&corrections::known(&names, correction), &as_marked);
+        if new_markers.is_empty() {
+            return Ok(as_marked);
+        }
+        new_markers.add_to(&mut marks);
         Ok(RecoveryPoints { new_markers, ..points(&marks) })
     }
 

@@ -216,9 +216,7 @@ impl Repository {
         folders: &[LabelFolder],
     ) -> Result<(Option<BTreeSet<SnapshotId>>, Vec<Arc<Described>>)> {
         let (top, scope) = match &query.folders {
-            Folders::All(top) if query.scope != Scope::ALL => {
-                (top, if top.has_misdated && self.has_marks().await? { &query.scope.widened() } else { &query.scope })
-            }
+            Folders::All(top) if query.scope != Scope::ALL => (top, &query.scope),
             _ => return Ok((None, Vec::new())),
         };
         if top.has_index {
@@ -227,7 +225,9 @@ impl Repository {
         let has_names = scope.databases.as_ref().is_some_and(|names| !names.is_empty());
         let archived = if top.has_renames && has_names { self.archived_in(scope).await? } else { BTreeSet::new() };
         let known = self.known_infos(folders);
-        Ok((Some(scope.select(known.iter().map(|one| &one.summary).collect(), &archived)), known))
+        let summaries = Vec::from_iter(known.iter().map(|one| &one.summary));
+        let scope = if top.has_misdated && self.has_marks(&summaries).await? { &scope.widened() } else { scope };
+        Ok((Some(scope.select(summaries, &archived)), known))
     }
 
     /// Leaves out the snapshots that were dropped after their folder was listed.

@@ -182,11 +182,11 @@ async fn check_markers(db: &Database<'_>, expected: &[&str]) -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
-    let (mut db, copy) = (site.database("d").await?, site.database("offsite").await?);
+    let mut db = site.database("d").await?;
     db.load_and_back_up("right").await?;
-    let obstacle = db.root().join("archive/misdated/snapshots");
+    let obstacles = ["corrections", "snapshots"].map(|name| db.root().join("archive/misdated").join(name));
     std::fs::create_dir_all(db.root().join("archive/misdated"))?;
-    std::fs::write(&obstacle, "")?;
+    obstacles.iter().try_for_each(|path| std::fs::write(path, ""))?;
     clock.lead_by(&site, 7_200).await?;
     db.load_and_back_up("ahead").await?;
     db.run("BACKUP GLOBAL SNAPSHOT global_ahead TO d").await?;
@@ -199,9 +199,6 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
         Ok(())
     })
     .await?;
-    db.run("COPY SNAPSHOT ahead FROM d TO offsite PROPERTIES ('wait' = 'true')").await?;
-    std::fs::remove_file(copy.root().join("archive/misdated/snapshots"))?;
-    check_markers(&copy, &["ahead"]).await?;
 
     clock.lead_by(&site, 3_600).await?;
     db.run("BACKUP GLOBAL SNAPSHOT global_later TO d").await?;
@@ -216,33 +213,15 @@ async fn a_misdated_backup_is_reported_until_it_is_marked_even_days_later() -> O
     assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("cannot record that the leader's clock"));
     check_new_repository_is_reported(&db, &site).await?;
 
-    std::fs::remove_file(&obstacle)?;
+    obstacles.iter().try_for_each(std::fs::remove_file)?;
     check_reports(&site, "SHOW PROC '/problems'", false).await?;
     check_markers(&db, &["ahead", "global_ahead"]).await
 }
 
-/// The problems and warnings about the markers of repositories.
-async fn clock_problems(site: &Site) -> Result<Vec<Vec<String>>> {
-    let mut rows = site.cluster.sql().table("SHOW PROC '/problems'").await?;
-    rows.retain(|row| row.iter().any(|cell| cell.starts_with("repository ")) && row.concat().contains("clock"));
-    Ok(rows)
-}
-
-/// Waits until no other repository has a problem or a warning about the clock.
-async fn check_only_unmarked(site: &Site, name: &str) -> Outcome {
-    eventually("the other repositories have their markers", TIMEOUT, || async {
-        let rows = clock_problems(site).await?;
-        let [only] = &rows[..] else { anyhow::bail!("{rows:?}") };
-        ensure!(only.contains(&format!("repository {name}")) && only.concat().contains("cannot record"), "{only:?}");
-        Ok(())
-    })
-    .await
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_copy_is_marked_when_its_source_is_and_a_later_arrival_within_a_day() -> Outcome {
+async fn any_cluster_knows_a_misdated_backup_that_arrives_without_its_marker_days_after_the_correction() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
-    let (mut first, second, third) = (site.database("a").await?, site.database("b").await?, site.database("c").await?);
+    let mut db = site.database("d").await?;
     let copy = async |from: &str, to: &str| {
         let mut command = tokio::process::Command::new(program("cofferctl")?);
         command.args(["repository", "copy", "--location", &site.cluster.location(from)]);
@@ -250,52 +229,44 @@ async fn a_copy_of_a_copy_is_marked_when_its_source_is_and_a_later_arrival_withi
         ensure!(output.status.success(), "{output:?}");
         Ok(())
     };
-    // A copy takes this file along, so its target refuses markers too.
-    let obstacle = |db: &Database<'_>| db.root().join("archive/misdated/snapshots");
-    std::fs::create_dir_all(first.root().join("archive/misdated"))?;
-    std::fs::write(obstacle(&first), "")?;
     clock.lead_by(&site, 7_200).await?;
-    first.load_and_back_up("ahead").await?;
+    db.load_and_back_up("ahead").await?;
+    // The cluster does not know this repository, so it never gets a marker.
+    copy("d", "outside").await?;
     clock.lead_by(&site, 0).await?;
-    check_only_unmarked(&site, "a").await?;
-    // The correction is no longer recent, so a repository is due only if another one lacked markers.
+    check_markers(&db, &["ahead"]).await?;
     clock.lead_by(&site, 3 * 86_400).await?;
-    first.load("t", 1).await?;
-
-    copy("a", "b").await?;
-    copy("a", "outside").await?;
-    std::fs::remove_file(obstacle(&first))?;
-    check_only_unmarked(&site, "b").await?;
-    copy("b", "c").await?;
-    std::fs::remove_file(obstacle(&third))?;
-
-    std::fs::remove_file(obstacle(&second))?;
-    check_markers(&third, &["ahead"]).await?;
-
-    let fourth = site.database("late").await?;
-    eventually("no repository is due", TIMEOUT, || async {
-        let rows = clock_problems(&site).await?;
+    let mut late = site.database("late").await?;
+    late.load_and_back_up("right").await?;
+    eventually("status is content", TIMEOUT, || async {
+        let mut rows = site.cluster.sql().table("SHOW PROC '/problems'").await?;
+        rows.retain(|row| row.contains(&"repository late".to_owned()) && row.concat().contains("clock"));
         ensure!(rows.is_empty(), "{rows:?}");
         Ok(())
     })
     .await?;
-    // The cluster does not know this repository, so it never gets its markers.
     copy("outside", "late").await?;
-    std::fs::remove_file(obstacle(&fourth))?;
-    clock.lead_by(&site, 4 * 86_400).await?;
-    check_markers(&fourth, &["ahead"]).await?;
+    copy("late", "onward").await?;
 
-    let (mut sql, location) = (site.cluster.sql(), site.cluster.location("outside"));
-    sql.run(&format!("CREATE READ ONLY REPOSITORY outside WITH LOCAL ON LOCATION '{location}'")).await?;
-    assert_eq!(sql.query("SHOW RECOVERY POINTS ON outside").await?[0].get("State"), "MISDATED");
-    Ok(())
+    let other = site.peer().await?;
+    for (reader, name, snapshots) in [(&other, "late", 2), (&other, "onward", 2), (&site, "outside", 1)] {
+        let (mut sql, location) = (reader.cluster.sql(), site.cluster.location(name));
+        sql.run(&format!("CREATE READ ONLY REPOSITORY {name} WITH LOCAL ON LOCATION '{location}'")).await?;
+        let points = sql.query(&format!("SHOW RECOVERY POINTS ON {name}")).await?;
+        let states = Vec::from_iter(points.iter().map(|point| point.get("State")));
+        assert_eq!(states, ["MISDATED", "RESTORABLE"][..snapshots], "{name}");
+    }
+    // Coffer 0.4.0 needs the backup's own marker, which the next listing of a writer adds.
+    db.run("SHOW RECOVERY POINTS ON late").await?;
+    check_markers(&late, &["ahead"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_dismissal_covers_all_corrections_so_far() -> Outcome {
+async fn a_misdated_backup_bars_only_a_restore_that_names_no_snapshot_and_one_dismissal_covers_all_corrections()
+-> Outcome {
     let (clock, site) = FakeClock::start().await?;
     let mut db = site.database("d").await?;
-    db.load("t", 1).await?;
+    db.load_and_back_up("right").await?;
     clock.lead_by(&site, 7_200).await?;
     db.load_and_back_up("ahead").await?;
     for seconds in [0, 3_600, 0] {
@@ -303,8 +274,10 @@ async fn one_dismissal_covers_all_corrections_so_far() -> Outcome {
         db.load("t", 1).await?;
         check_markers(&db, &["ahead"]).await?;
     }
+    db.check_refused("RESTORE DATABASE d AS past FROM d", "a wrong clock dated the best point").await?;
+    db.run("RESTORE DATABASE d AS past FROM d PROPERTIES ('from_snapshot' = 'right', 'replication_num' = '1')").await?;
     db.run("DISMISS MISDATED MARKERS ON d").await?;
-    assert_eq!(db.sql().query("SHOW RECOVERY POINTS ON d").await?[0].get("State"), "RESTORABLE");
+    assert_eq!(db.sql().query("SHOW RECOVERY POINTS ON d").await?[1].get("State"), "RESTORABLE");
     Ok(())
 }
 

@@ -232,7 +232,7 @@ impl<'a> Source<'a> {
                     && point.lost.is_empty()
                     && schedule.is_some_and(|((_, content), tag)| content.excludes(&tag.name))
         };
-        let rules = Rules { allows: &|_| true, is_whole: &is_whole, prefers_newest: false };
+        let rules = Rules { allows: &|_| true, is_whole: &is_whole, prefers_newest: false, is_named: false };
         let (found, findings) = self.search.in_database(points, rules).await;
         (found.map(Some), findings)
     }

@@ -1,6 +1,5 @@
 //! Records what a listing or a read of recovery points reveals about a repository.
 
-use super::markers;
 use crate::context::Context;
 use crate::damage::{self, remembered};
 use coffer_fe_cluster::repositories::{within, within_more};
@@ -161,9 +160,7 @@ impl Findings {
                 snapshots.map(|(id, problem)| (Duration::ZERO, open.record_metadata_damage(id, problem).boxed())),
             );
             let new = self.markers.iter().filter(|new| !new.is_empty());
-            writes.extend(
-                new.map(|new| (MARKERS_TIMEOUT, markers::store_misdated(context, repository.id, open, new).boxed())),
-            );
+            writes.extend(new.map(|new| (MARKERS_TIMEOUT, open.store_markers(new).boxed())));
         }
         for (more_time, write) in writes {
             if let Err(error) = within_more("the repository", more_time, write).await {

@@ -10,7 +10,6 @@ pub(crate) mod flush;
 mod folder;
 pub mod hold;
 pub(crate) mod index;
-pub(crate) mod lags;
 pub mod markers;
 pub(crate) mod misdated;
 pub(crate) mod overlap;
@@ -22,6 +21,7 @@ pub mod removal;
 pub(crate) mod weakening;
 pub mod windows;
 pub(crate) mod wrong_rows;
+pub(crate) mod wrong_times;
 
 pub use findings::record_corrupt_infos;
 pub use protection::hide_master_key;

@@ -1,14 +1,15 @@
 //! What this frontend keeps in memory about each repository: its last open handle, caches and counters.
 
+mod clock_markers;
 pub(crate) mod foreign_bases;
 pub(crate) mod windows;
 
+pub(crate) use clock_markers::{ClockMarkers, WrongTimes};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, RepositoryId};
 use coffer_repo::{PruneProgress, SummaryCache};
 use coffer_stdx::Error;
-use coffer_stdx::time::Lag;
 use foreign_bases::ForeignBases;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -40,22 +41,13 @@ pub(crate) struct RepositoryState {
     audited: Mutex<BTreeMap<DbId, Instant>>,
     /// Why the last attempt to store each kind of marker failed.
     marker_errors: Mutex<BTreeMap<ClockMarkers, Error>>,
-    /// The lags that this frontend has last stored.
-    stored_lags: Mutex<Vec<Lag>>,
+    /// What this frontend has last stored markers for.
+    stored_times: Mutex<WrongTimes>,
     /// The number of snapshots that this frontend has added since it last updated the index.
     pub(crate) unindexed: AtomicUsize,
     pub(crate) manifest_readers: Semaphore,
     pub(crate) foreign_bases: ForeignBases,
     pub(crate) windows: windows::Cache,
-}
-
-/// The markers that tell other clusters of a wrong clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ClockMarkers {
-    /// For the times around a step of up to ten minutes.
-    Lags,
-    /// For the backups that were taken before a larger step was corrected.
-    Misdated,
 }
 
 #[derive(Debug)]
@@ -91,7 +83,7 @@ impl Default for RepositoryState {
             expiring,
             audited: Mutex::default(),
             marker_errors: Mutex::default(),
-            stored_lags: Mutex::default(),
+            stored_times: Mutex::default(),
             windows: windows::Cache::default(),
             unindexed,
             manifest_readers: Semaphore::new(MANIFEST_READERS),
@@ -157,12 +149,12 @@ impl RepositoryState {
         lock(&self.marker_errors).get(&kind).cloned()
     }
 
-    pub(crate) fn record_stored_lags(&self, lags: Vec<Lag>) {
-        *lock(&self.stored_lags) = lags;
+    pub(crate) fn record_stored_times(&self, times: WrongTimes) {
+        *lock(&self.stored_times) = times;
     }
 
-    pub(crate) fn stored_lags(&self) -> Vec<Lag> {
-        lock(&self.stored_lags).clone()
+    pub(crate) fn has_stored(&self, times: &WrongTimes) -> bool {
+        *lock(&self.stored_times) == *times
     }
 
     /// The progress of the oldest running prune.

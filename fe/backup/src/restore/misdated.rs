@@ -12,7 +12,8 @@ pub async fn dismiss(context: &Context, name: &str, label: Option<&str>) -> Resu
     let repository = context.meta.view(|state| state.repository(name).cloned())?;
     if repository.read_only {
         return Err(Error::invalid(format!(
-            "Cannot dismiss markers: repository {name} is READ ONLY; use a cluster that writes to it"
+            "Cannot dismiss markers: repository {name} is READ ONLY; use a cluster that writes to it. If it is a \
+             copy, dismiss them in the original and copy again"
         )));
     }
     // The listing stores the markers that are due, which would otherwise appear afterwards.

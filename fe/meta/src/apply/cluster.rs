@@ -144,9 +144,6 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
             job.id()
         )));
     }
-    if let Some(dropped) = state.repositories.get(&repository) {
-        state.history.corrections.note_dropped(dropped);
-    }
     state.repositories.remove(&repository);
     state.repository_health.remove(&repository);
     super::backup_log::repository_dropped(state, repository);

@@ -67,7 +67,6 @@ pub(super) fn end(state: &mut State, id: JobId, end: &CopyEnd, now_ms: u64) -> R
     job.progress.retrying = None;
     let tried = job.spec.labels.take_if(|_| job.spec.schedule.is_some()).filter(|_| end.result.is_some());
     let job = job.clone();
-    state.history.corrections.note_ended_copy(&job);
     job_condition::after_step(state, id);
     if job_condition::remembers_damage(state, job.spec.source) {
         job_condition::note_damage(state, job.spec.source, &end.damage, &[]);

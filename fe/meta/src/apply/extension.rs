@@ -115,16 +115,6 @@ pub(super) fn undo(state: &mut State, change: &UndoChange) -> Result<Outcome> {
         // `journal::observe` does the work.
         UndoChange::Expire => {}
         UndoChange::ClockStepped(step) => journal::clock_stepped(state, *step),
-        UndoChange::MarkersStored { repository, round, is_final } => {
-            if state.repositories.contains_key(repository) {
-                state.history.corrections.note_marked(*repository, *round, *is_final, state.next_id);
-            }
-        }
-        UndoChange::MarkersMissing { repository } => {
-            if state.repositories.contains_key(repository) {
-                state.history.corrections.note_missing(*repository);
-            }
-        }
         UndoChange::GiveWay { tables, is_urgent, now_ms } => journal::give_way(state, tables, *is_urgent, *now_ms),
         UndoChange::Archive { db, schedule, step, now_ms } => {
             return archive::step(state, *db, schedule, step, *now_ms);

@@ -115,8 +115,6 @@ fn written_database(state: &State, command: &Command) -> Option<DbId> {
             UndoChange::CommitOverwrite(_)
             | UndoChange::Expire
             | UndoChange::ClockStepped(_)
-            | UndoChange::MarkersStored { .. }
-            | UndoChange::MarkersMissing { .. }
             | UndoChange::GiveWay { .. }
             | UndoChange::Archive { .. }
             | UndoChange::Attach { .. }

@@ -2,7 +2,7 @@
 
 use crate::catalog::archive::Archive;
 use crate::catalog::clock::Clock;
-use crate::catalog::corrections::Corrections;
+use crate::catalog::corrections::{Correction, Corrections};
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
 use crate::catalog::table::{Partition, Table, key_names};
@@ -48,7 +48,7 @@ pub struct History {
     pub(crate) clock_ms: u64,
     #[serde(default, skip_serializing_if = "Clock::is_unused")]
     pub(crate) clock: Clock,
-    #[serde(default, skip_serializing_if = "Corrections::is_empty")]
+    #[serde(default, skip_serializing_if = "Corrections::is_unused")]
     pub(crate) corrections: Corrections,
     pub(crate) journals: Map<DbId, Journal>,
     /// The authors of loads and restores that have yet to take effect, by transaction or job id.
@@ -75,8 +75,9 @@ impl History {
         &self.clock
     }
 
-    pub fn corrections(&self) -> &Corrections {
-        &self.corrections
+    /// The last corrections of the leader's clock, oldest first.
+    pub fn corrections(&self) -> &[Correction] {
+        &self.corrections.all
     }
 
     pub fn journal(&self, db: DbId) -> Option<&Journal> {

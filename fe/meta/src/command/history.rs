@@ -7,7 +7,7 @@ use crate::catalog::attachment::Attachment;
 use crate::catalog::clock::Step;
 use crate::catalog::database::Database;
 use crate::definition::Placement;
-use coffer_proto::ids::{DbId, PartitionId, RepositoryId, TableId};
+use coffer_proto::ids::{DbId, PartitionId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -55,15 +55,4 @@ pub enum UndoChange {
     },
     /// What the leader's clock showed just before and after it was set.
     ClockStepped(Step),
-    /// The repository has the markers for all corrections of the clock. It stays due unless `round` is still current.
-    MarkersStored {
-        repository: RepositoryId,
-        round: u64,
-        /// Whether no further listing is needed.
-        is_final: bool,
-    },
-    /// The repository has misdated backups without markers, or could not be listed. It is logged before any marker is written.
-    MarkersMissing {
-        repository: RepositoryId,
-    },
 }

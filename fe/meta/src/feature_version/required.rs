@@ -132,9 +132,7 @@ fn extension_version(change: &Extension) -> u32 {
 fn undo_version(change: &UndoChange) -> u32 {
     match change {
         UndoChange::SwapPartition { .. } => CLAIMS,
-        UndoChange::ClockStepped(_) | UndoChange::MarkersStored { .. } | UndoChange::MarkersMissing { .. } => {
-            COMPARISONS
-        }
+        UndoChange::ClockStepped(_) => COMPARISONS,
         UndoChange::Truncate { .. }
         | UndoChange::CommitOverwrite(_)
         | UndoChange::Expire

@@ -48,6 +48,10 @@ async fn mark_misdated(world: &World, clock: WrongClock) {
     );
     let corrected = world.repository.corrected_points(&listed, Scope::All, &|| Some(correction.clone())).await.unwrap();
     assert!(list(&world.repository, Scope::All).await.iter().eq(points.iter()), "computing points writes nothing");
+    // A listing for one time skips most segments, but finds the same markers.
+    let (newest, known) = (crate::view::Scope::ALL.best_at(u64::MAX), || Some(correction.clone()));
+    let narrow = world.repository.corrected_points(&listed, Scope::Of(&newest), &known).await.unwrap();
+    assert!(narrow.new_markers().0.keys().eq(corrected.new_markers().0.keys()));
     world.repository.store_markers(corrected.new_markers()).await.unwrap();
     assert!(list(&world.repository, Scope::All).await.iter().eq(corrected.iter()));
 }
@@ -275,7 +279,7 @@ async fn marked_times_stay_misdated_without_a_later_run_and_markers_go_with_thei
 }
 
 #[tokio::test]
-async fn markers_that_are_written_after_the_wrong_times_have_passed_leave_later_backups_alone() {
+async fn a_stored_correction_applies_after_the_wrong_times_have_passed_and_leaves_later_backups_alone() {
     for error_ms in [100 * HOUR as i64, -100 * HOUR as i64] {
         let mut world = World::new(Arc::new(MemoryStore::new())).await;
         let back_up = async |world: &mut World| {
@@ -294,7 +298,7 @@ async fn markers_that_are_written_after_the_wrong_times_have_passed_leave_later_
             world.run(0, 0).await;
         }
         let clock = match error_ms {
-            1.. => WrongClock::AheadBefore(next_job, corrected_ms),
+            1.. => WrongClock::AheadBefore(next_job, corrected_ms + 1..corrected_ms + 101 * HOUR),
             _ => WrongClock::Behind(first_job..next_job, BTreeSet::new()),
         };
         let correction = crate::points::Correction::new(&world.databases[0].cluster, clock, corrected_ms);
@@ -302,15 +306,51 @@ async fn markers_that_are_written_after_the_wrong_times_have_passed_leave_later_
         for summary in listed.iter_mut().flat_map(|one| &mut one.summary).filter(|one| one.schedule.is_some()) {
             summary.database_properties.insert("cofferctl.log_id".to_owned(), world.jobs.to_string());
         }
-        let points =
-            world.repository.corrected_points(&listed, Scope::All, &|| Some(correction.clone())).await.unwrap();
+        world.repository.store_correction(&correction).await.unwrap();
+        prune(&world).await;
+        let points = world.repository.recovery_points(&listed, Scope::All).await.unwrap();
         assert!(points.iter().any(RecoveryPoint::is_range));
-        assert_eq!(Vec::from_iter(points.iter().filter(|one| one.misdated).map(|one| &one.snapshot)), [&wrong]);
-        // A listing for one time skips most segments, but none that the wrong clock may have dated.
-        let (newest, known) = (crate::view::Scope::ALL.best_at(u64::MAX), || Some(correction.clone()));
-        let partial = world.repository.corrected_points(&listed, Scope::Of(&newest), &known).await.unwrap();
-        assert!(partial.new_markers().0.keys().eq(points.new_markers().0.keys()));
+        for points in [points, world.repository.snapshot_points(&listed, None).await.unwrap()] {
+            assert_eq!(Vec::from_iter(points.iter().filter(|one| one.misdated).map(|one| &one.snapshot)), [&wrong]);
+        }
+        for summary in listed.iter().flat_map(|one| &one.summary) {
+            assert_eq!(world.repository.has_marks(&[summary]).await.unwrap(), summary.id == wrong);
+        }
     }
+}
+
+/// The archive has commits dated 1:00, 3:00 and 5:00, and a snapshot without a log id is dated 9:00. The clock was corrected at
+/// 2:00 and at 4:00, and had never shown 6:00 before.
+#[tokio::test]
+async fn stored_corrections_distrust_the_times_after_the_earliest_one_until_a_single_dismissal() {
+    let mut world = World::new(Arc::new(MemoryStore::new())).await;
+    let start_ms = world.true_ms;
+    let (at, cluster) = (|hour: u64| start_ms + hour * HOUR, world.databases[0].cluster.clone());
+    world.run(0, 0).await;
+    for hour in [1, 3, 5] {
+        world.true_ms = at(hour);
+        world.change(0, None).await;
+    }
+    world.end_timelines();
+    world.true_ms = at(9);
+    world.back_up(0, Origin::default()).await;
+    let ahead = |hour| WrongClock::AheadBefore(99, at(hour)..at(6));
+    let correction = crate::points::Correction::new(&cluster, ahead(4), at(4)).and(ahead(2), at(2));
+    world.repository.store_correction(&correction).await.unwrap();
+    let behind = WrongClock::Behind(0..99, BTreeSet::new());
+    world.repository.store_correction(&crate::points::Correction::new("other", behind, at(3))).await.unwrap();
+
+    let points = list(&world.repository, Scope::All).await;
+    let is_trusted =
+        |hour| points.iter().any(|one| !one.misdated && one.start_ms < at(hour) + 1_000 && one.end_ms >= at(hour));
+    assert_eq!([1, 3, 5, 9].map(is_trusted), [true, false, false, true]);
+    let names = BTreeSet::from_iter(world.repository.marker_names().await.unwrap());
+    let name = |hour| format!("/corrections/{cluster}/ahead.{0}.99.{0}.{1}", at(hour), at(6));
+    assert_eq!(names, [name(2), name(4), format!("/corrections/other/behind.{}.0.99", at(3))].into());
+
+    world.repository.store_markers(points.new_markers()).await.unwrap();
+    assert_eq!(world.repository.dismiss_markers(None).await.unwrap(), 1);
+    assert!(list(&world.repository, Scope::All).await.iter().all(|one| !one.misdated));
 }
 
 #[tokio::test]
@@ -355,6 +395,6 @@ async fn a_lag_applies_to_its_clusters_databases_and_prune_keeps_only_its_widest
     let stored = world.repository.list_small(&folder).await.unwrap().into_iter().map(|marker| marker.path);
     let expected = [format!("{cluster}/10.30.5.0"), format!("{cluster}/12.18.0.4"), "other/0.99.99.0".to_owned()];
     assert_eq!(BTreeSet::from_iter(stored), expected.map(|name| format!("{folder}/lags/{name}")).into());
-    assert!(!world.repository.has_marks().await.unwrap(), "listings stay narrow");
+    assert!(!world.repository.has_marks(&[]).await.unwrap(), "listings stay narrow");
     check(&world).await;
 }

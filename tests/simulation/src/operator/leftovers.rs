@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// What an emptied repository keeps. Health records replace one another, and the log, the index and a clock's lags have limits.
-const KEPT: [&str; 9] = [
+/// Each correction of a clock leaves one marker.
+const KEPT: [&str; 10] = [
     ".log/",
     ".index/",
     ".verified/",
@@ -21,6 +22,7 @@ const KEPT: [&str; 9] = [
     "/__probe_copies",
     "/keys/",
     "/verification/",
+    "/misdated/corrections/",
     "/misdated/lags/",
 ];
 /// Room for the catalog and the bounded lists of ended jobs. A leak of 300 bytes a day exceeds it within a year.

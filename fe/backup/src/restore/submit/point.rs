@@ -73,6 +73,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) is_whole: Filter<'a>,
     /// Whether a newer snapshot of part of the database needs only the objects that the statement names.
     pub(crate) prefers_newest: bool,
+    /// Whether the statement has named the snapshot, so that it cannot mean a misdated one instead.
+    pub(crate) is_named: bool,
 }
 
 pub(crate) struct Search<'a> {
@@ -105,7 +107,12 @@ impl Search<'_> {
             }
             None => has_archive || point.database == name,
         };
-        let rules = Rules { allows: &allows, is_whole: &|point| !point.partial, prefers_newest: !has_archive };
+        let rules = Rules {
+            allows: &allows,
+            is_whole: &|point| !point.partial,
+            prefers_newest: !has_archive,
+            is_named: from_snapshot.is_some(),
+        };
         let (found, more) = self.in_database(database, rules).await;
         findings.add(more);
         let finish = |mut found: Found| {
@@ -187,6 +194,7 @@ impl Search<'_> {
             objects: self.objects,
             until_ms: self.until_ms,
             has_fraction: self.has_fraction,
+            is_named: rules.is_named,
             now_ms: now_ms(),
         };
         shortfall.check_not_foreign(&self.listing.later_state)?;

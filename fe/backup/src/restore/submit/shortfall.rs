@@ -35,6 +35,8 @@ pub(super) struct Shortfall<'a> {
     pub(super) objects: &'a Objects,
     pub(super) until_ms: Option<u64>,
     pub(super) has_fraction: bool,
+    /// Whether the statement has named the point's snapshot.
+    pub(super) is_named: bool,
     pub(super) now_ms: u64,
 }
 
@@ -345,7 +347,7 @@ impl Shortfall<'_> {
             "\"from_snapshot\" = \"{label}\" with AS OF \"{}\" restores it",
             exact_time(if rival.contains(until_ms) { until_ms } else { rival.end_ms })
         );
-        if is_meant {
+        if is_meant && !self.is_named {
             return refuse(format!(
                 "a wrong clock dated the best point {span}; {remedy}. Use AS OF \"{}\" for the latest state with a trusted time",
                 exact_time(self.at_ms())

@@ -1,8 +1,8 @@
 //! What the leader has observed outside the metadata: nodes that are down, bad disks, and repositories that fail or have damage.
 
 use crate::context::Context;
-use crate::repository::lags::awaits_lags;
 use crate::repository::markers::marker_error;
+use crate::repository::wrong_times::awaits_markers;
 use crate::status::newest::DamagedSnapshots;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::size;
@@ -68,9 +68,7 @@ impl Outages {
         found.repositories.extend(repository_errors(context, state));
         let working =
             state.repositories.values().filter(|one| !one.read_only && !found.repositories.contains_key(&one.id));
-        let is_unmarked =
-            |id: &RepositoryId| state.history.corrections().is_unchecked(*id) || awaits_lags(context, state, *id);
-        found.unmarked = working.map(|one| one.id).filter(is_unmarked).collect();
+        found.unmarked = working.map(|one| one.id).filter(|id| awaits_markers(context, state, *id)).collect();
         found
     }
 }

@@ -101,13 +101,7 @@ pub(super) fn of(state: &State, command: &Command) -> Option<Effect> {
         | Command::Verify { .. }
         | Command::Resilience { .. }
         | Command::RestoreGlobal { .. }
-        | Command::Undo(
-            UndoChange::CommitOverwrite(_)
-            | UndoChange::Attach { .. }
-            | UndoChange::Detached { .. }
-            | UndoChange::MarkersStored { .. }
-            | UndoChange::MarkersMissing { .. },
-        ) => {
+        | Command::Undo(UndoChange::CommitOverwrite(_) | UndoChange::Attach { .. } | UndoChange::Detached { .. }) => {
             return None;
         }
     })

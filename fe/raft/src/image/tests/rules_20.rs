@@ -4,10 +4,8 @@
 use super::migrations::sample_with_standby;
 use super::*;
 use coffer_fe_meta::account::AccountName;
-use coffer_fe_meta::catalog::copy::CopySpec;
 use coffer_fe_meta::catalog::migration::Comparison;
-use coffer_fe_meta::command::{Command, CopyEnd, Extension, MigrationChange, UndoChange};
-use coffer_proto::ids::JobId;
+use coffer_fe_meta::command::{Command, Extension, MigrationChange, UndoChange};
 use coffer_stdx::time::Lag;
 
 fn sample_with_comparisons() -> State {
@@ -36,16 +34,6 @@ fn sample_with_comparisons() -> State {
         let command = Box::new(Command::Undo(UndoChange::Expire));
         apply(&mut state, &Command::Stamped { now_ms, author: Default::default(), command }).into_result().unwrap();
     }
-    let copy = CopySpec { source: repository, target: repository, timeout_s: 60, ..CopySpec::default() };
-    let job = JobId(state.next_id);
-    for change in [Extension::CreateCopy(copy), Extension::EndCopy { job, end: CopyEnd::default() }] {
-        apply(&mut state, &change.at(400_000)).into_result().unwrap();
-    }
-    for change in
-        [UndoChange::MarkersMissing { repository }, UndoChange::MarkersStored { repository, round: 2, is_final: true }]
-    {
-        apply(&mut state, &Command::Undo(change)).into_result().unwrap();
-    }
     state
 }
 
@@ -63,8 +51,8 @@ fn images_of_rules_20_are_read() {
         state.history.clock().lags(),
         [Lag::late(50_000, 300_000, 250_000), Lag::early(170_000, 400_000, 100_000)]
     );
-    let (corrections, repository) = (state.history.corrections(), state.repository("r").unwrap().id);
-    assert_eq!((corrections.all()[0].corrected_ms, corrections.unmarked_in(repository)), (30_000, &[][..]));
+    let correction = &state.history.corrections()[0];
+    assert_eq!((correction.corrected_ms, correction.ahead_ms.clone()), (30_000, Some(30_000..9_000_000)));
     assert_eq!(state, sample_with_comparisons());
 }
 

@@ -1,77 +1,27 @@
-//! What the log remembers of a corrected clock, until every repository has its markers.
+//! What the log remembers of a corrected clock.
 
 use super::*;
-use crate::apply::fixtures::new_repository;
-use crate::catalog::copy::{CopyResult, CopySpec, ScheduleCopies};
-use crate::command::{CopyEnd, Extension};
-use coffer_proto::ids::RepositoryId;
 use coffer_stdx::snapshot_keys::LOG_ID;
 
 fn readings(sample: &mut Sample, hours: &[u64]) {
     hours.iter().for_each(|hour| expire(sample, hour * HOUR));
 }
 
-fn lacks(sample: &Sample, repository: RepositoryId) -> usize {
-    sample.state.history.corrections().unmarked_in(repository).len()
-}
-
-fn mark(sample: &mut Sample, repository: RepositoryId) {
-    let round = sample.state.history.corrections().round(repository);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
-}
-
+/// The clock is right at hour 100. Only the last step back undoes half of the jump.
 #[test]
-fn a_correction_is_remembered_until_a_listing_from_after_the_last_one_is_logged() {
+fn a_correction_is_remembered_with_the_highest_time_that_the_clock_has_shown() {
     let mut sample = started();
-    let repository = sample.repository;
-    readings(&mut sample, &[105, 100, 1_000]);
-    assert_eq!((sample.state.history.clock().correction, lacks(&sample, repository)), (None, 1));
-    let round = sample.state.history.corrections().round(repository);
-    readings(&mut sample, &[2_000, 1_000]);
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: true }));
-    assert_eq!(lacks(&sample, repository), 2);
-    let round = sample.state.history.corrections().round(repository);
-    assert!(sample.state.history.corrections().is_unchecked(repository));
-    sample.ok(&Command::Undo(UndoChange::MarkersStored { repository, round, is_final: false }));
-    assert_eq!((sample.state.history.corrections().is_unchecked(repository), lacks(&sample, repository)), (false, 2));
-    mark(&mut sample, repository);
-    let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
-    assert_eq!([repository, added].map(|id| lacks(&sample, id)), [0, 2]);
+    readings(&mut sample, &[200, 190, 100, 1_000]);
+    let remembered = Vec::from_iter(sample.state.history.corrections().iter().map(|one| one.ahead_ms.clone()));
+    assert_eq!((sample.state.history.clock().correction, remembered), (None, vec![Some(START..200 * HOUR)]));
 }
 
-/// The log knows nothing of a copy by `cofferctl`.
+/// The metadata may be from before a correction that the repositories have a marker for.
 #[test]
-fn the_others_are_due_again_when_a_repository_that_may_have_lacked_markers_gets_them_or_is_dropped() {
+fn snapshots_have_log_ids_after_a_recovery() {
     let mut sample = started();
-    let (early, late) =
-        (sample.repository, RepositoryId(sample.create(&Command::CreateRepository(new_repository("late")))));
-    let miss = Command::Undo(UndoChange::MarkersMissing { repository: late });
-    sample.ok(&miss);
-    assert_eq!(*sample.state.history.corrections(), Default::default());
-    readings(&mut sample, &[105, 100]);
-    let added = RepositoryId(sample.create(&Command::CreateRepository(new_repository("added"))));
-    [early, late, added].into_iter().for_each(|id| mark(&mut sample, id));
-    assert_eq!([early, late, added].map(|id| lacks(&sample, id)), [0, 0, 0]);
-    // The listing that follows may be overtaken by the end of another one.
-    for is_overtaken in [false, true] {
-        sample.ok(&miss);
-        let round = sample.state.history.corrections().round(late);
-        sample.ok(&miss);
-        assert_eq!([early, late].map(|id| lacks(&sample, id)), [0, 1]);
-        if is_overtaken {
-            sample.ok(&Command::Undo(UndoChange::MarkersMissing { repository: early }));
-            mark(&mut sample, early);
-        }
-        sample.ok(&Command::Undo(UndoChange::MarkersStored { repository: late, round, is_final: true }));
-        assert_eq!([early, late].map(|id| lacks(&sample, id)), [1, usize::from(is_overtaken)]);
-        [early, late].into_iter().for_each(|id| mark(&mut sample, id));
-    }
-    let unmarked = RepositoryId(sample.create(&Command::CreateRepository(new_repository("unmarked"))));
-    let lacks_after = [late, unmarked].map(|repository| {
-        sample.ok(&Command::DropRepository { repository, leave: false });
-        lacks(&sample, early)
-    });
-    assert_eq!(lacks_after, [0, 1]);
+    crate::apply::begin_epoch(&mut sample.state, START);
+    assert!(sample.state.needs_log_ids());
 }
 
 #[test]
@@ -80,7 +30,7 @@ fn a_step_that_proves_nothing_or_precedes_version_20_is_not_remembered() {
         let mut sample = started();
         sample.state.rules = rules;
         readings(&mut sample, hours);
-        assert_eq!(lacks(&sample, sample.repository), 0, "{hours:?}");
+        assert_eq!(sample.state.history.corrections(), [], "{hours:?}");
     }
 }
 
@@ -100,7 +50,7 @@ fn a_clock_that_was_behind_leaves_a_lag_unless_it_leaves_a_correction() {
         let advised = coffer_stdx::time::Lag::excluding_time(sample.state.history.clock().lags(), START - 60_000);
         assert_eq!(advised.is_some(), wrong_minute.is_some(), "{minutes:?}");
         assert!(advised.zip(wrong_minute).is_none_or(|(ms, minute)| ms < minute * 60_000), "{minutes:?}");
-        assert!(advised.is_some() || lacks(&sample, sample.repository) == 1);
+        assert!(advised.is_some() || sample.state.history.corrections().len() == 1);
     }
 }
 
@@ -152,37 +102,9 @@ fn the_ids_of_a_correction_tell_the_snapshots_under_the_wrong_clock_from_later_o
         readings(&mut sample, &[100]);
         let (after, job) = (sample.state.next_id, sample.backup());
         assert_eq!(sample.state.backups[&job].db_properties[LOG_ID], job.to_string());
-        let correction = &sample.state.history.corrections().all()[0];
+        let correction = &sample.state.history.corrections()[0];
         let is_suspect = [before, during, after, job.0].map(|id| correction.ids.contains(&id));
         assert_eq!(is_suspect, [wrong_hour > 100, true, false, false]);
-        assert_eq!(correction.right_until_ms, (wrong_hour > 100).then_some(START));
-    }
-}
-
-#[test]
-fn a_copy_that_may_not_have_brought_the_markers_makes_them_due_in_its_target() {
-    let cases = [(true, true), (false, true), (true, false)];
-    for ((was_marked, is_finished), is_scheduled) in cases.into_iter().flat_map(|one| [(one, false), (one, true)]) {
-        let mut sample = started();
-        let target = RepositoryId(sample.create(&Command::CreateRepository(new_repository("target"))));
-        let source = sample.repository;
-        readings(&mut sample, &[105, 100]);
-        mark(&mut sample, target);
-        if was_marked {
-            mark(&mut sample, source);
-        }
-        let schedule = is_scheduled.then(|| "s".to_owned());
-        let copies = ScheduleCopies { target: "target".to_owned(), ..ScheduleCopies::default() };
-        sample.state.resilience.schedule_copies.insert("s".to_owned(), copies);
-        let spec = CopySpec { source, target, schedule, timeout_s: 60, ..CopySpec::default() };
-        let job = JobId(sample.create(&Extension::CreateCopy(spec).at(START)));
-        mark(&mut sample, source);
-        mark(&mut sample, target);
-        let end = CopyEnd { result: is_finished.then(CopyResult::default), ..CopyEnd::default() };
-        let rounds = |sample: &Sample| [source, target].map(|id| sample.state.history.corrections().round(id));
-        let before = rounds(&sample);
-        sample.ok(&Extension::EndCopy { job, end }.at(START));
-        assert_eq!(rounds(&sample), [before[0], before[1] + u64::from(!(was_marked && is_finished))]);
-        assert_eq!(lacks(&sample, target) == 0, was_marked && is_finished, "{is_scheduled}");
+        assert_eq!(correction.ahead_ms, (wrong_hour > 100).then_some(START..105 * HOUR));
     }
 }
