@@ -164,9 +164,12 @@ impl<'a> Dating<'a> {
     fn of_own_backup(self, job: JobId, timestamp: &str, latest_ms: u64) -> Date {
         let (behind, is_after) = (&self.clock.ids_while_behind, |ms: u64| *timestamp > *timestamp_text(ms));
         let was_ahead = job.0 < behind.start && is_after(latest_ms.saturating_add(MAX_SKEW_MS));
-        let is_marked = self.state.history.corrections().iter().any(|one| {
-            one.ids.contains(&job.0) && one.ahead_ms.as_ref().is_none_or(|times| is_after(times.start + MAX_AHEAD_MS))
-        });
+        let is_marked = self
+            .state
+            .history
+            .corrections()
+            .iter()
+            .any(|one| one.ids.contains(&job.0) && one.right_until_ms.is_none_or(|ms| is_after(ms + MAX_AHEAD_MS)));
         Date { is_wrong: was_ahead || behind.contains(&job.0) || is_marked, ..self.of_time(latest_ms) }
     }
 
@@ -179,26 +182,33 @@ impl<'a> Dating<'a> {
     /// What this cluster can prove about the dates in a repository.
     pub(crate) fn correction(self, repository: &Repository) -> Option<Correction> {
         let Dating { state, clock, now_ms } = self;
-        let behind = |ids: &Range<u64>| {
+        let snapshots_of = |ids: &Range<u64>| {
             let backups = state.backup_history.keys().flat_map(|db| state.past_backups(*db, repository));
-            let behind = backups.filter(|past| ids.contains(&past.job.0));
-            WrongClock::Behind(
-                ids.clone(),
-                behind.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect(),
-            )
+            let backups = backups.filter(|past| ids.contains(&past.job.0));
+            backups.flat_map(|past| SnapshotId::new(&past.label, &past.timestamp)).collect()
         };
         let remembered = state.history.corrections().iter().map(|one| {
-            let ahead = |times: &Range<u64>| {
-                // A clock that runs on for longer without a reading in the log counts as having jumped.
-                WrongClock::AheadBefore(one.ids.end, times.start + MAX_AHEAD_MS + 1..times.end + MAX_SKEW_MS)
+            // Imported metadata takes its first reading for the correction, and lacks the readings and ids since its export.
+            // That counts as a correction only if less time has passed than these margins allow for.
+            let wrong = match one.right_until_ms {
+                Some(right_until_ms) => {
+                    let end_ms = one.highest_ms.saturating_add(one.highest_ms.abs_diff(one.corrected_ms));
+                    WrongClock::AheadBefore(one.ids.end, right_until_ms + MAX_AHEAD_MS + 1..end_ms)
+                }
+                None => {
+                    let end_ms = one.highest_ms.midpoint(one.corrected_ms);
+                    WrongClock::BehindUntil(one.ids.clone(), end_ms, snapshots_of(&one.ids))
+                }
             };
-            (one.ahead_ms.as_ref().map_or_else(|| behind(&one.ids), ahead), one.corrected_ms)
+            (wrong, one.corrected_ms)
         });
         // A further step that the log has yet to see would make right times look like future ones.
         let recent = self.unremembered_correction().filter(|step| clock.at(now_ms).correction == Some(*step));
         let recent = recent.into_iter().map(|step| match step.to_ms < step.from_ms {
             true => (WrongClock::Ahead(now_ms.max(clock.issued_ms) + MAX_AHEAD_MS), step.to_ms),
-            false => (behind(&clock.ids_while_behind), step.to_ms),
+            false => {
+                (WrongClock::Behind(clock.ids_while_behind.clone(), snapshots_of(&clock.ids_while_behind)), step.to_ms)
+            }
         });
         let mut all = remembered.chain(recent);
         let first = all.next().map(|(wrong, corrected_ms)| Correction::new(&state.cluster_id, wrong, corrected_ms))?;

@@ -108,7 +108,7 @@ side_objects! {
         0, None, None, NotRead, "written anew", "a prune with the segment";
     ["archive/misdated/segments/<prefix>/<side>.<ms>", "archive/misdated/snapshots/<label>/<side>.<ms>.<timestamp>"]
         0, None, None, NotRead, "yes", "a prune once its subject is gone";
-    ["archive/misdated/corrections/<cluster id>/ahead.<ms>.<next id>.<start ms>.<end ms>", "archive/misdated/corrections/<cluster id>/behind.<ms>.<first id>.<next id>"]
+    ["archive/misdated/corrections/<cluster id>/ahead.<ms>.<next id>.<start ms>.<end ms>", "archive/misdated/corrections/<cluster id>/behind.<ms>.<first id>.<next id>.<end ms>"]
         0, None, None, NotRead, "yes", "nobody";
     ["archive/misdated/lags/<cluster id>/<start ms>.<end ms>.<late ms>.<early ms>"]
         0, None, None, NotRead, "yes", "a prune once another one covers it";

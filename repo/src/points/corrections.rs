@@ -8,9 +8,6 @@ use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// A global snapshot may be taken between a correction and its entry in the log, which follows within this time.
-const UNLOGGED_MS: u64 = 60_000;
-
 /// What a cluster knows about a clock that it has seen corrected.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -22,25 +19,32 @@ pub enum WrongClock {
     /// The clock was ahead before the job with this id began. What earlier jobs dated in this period is wrong, even once the
     /// period has passed.
     AheadBefore(u64, Range<u64>),
+    /// Like [`WrongClock::Behind`], but only what those jobs dated before this time is wrong. Some of them may have begun after
+    /// the correction.
+    BehindUntil(Range<u64>, u64, BTreeSet<SnapshotId>),
 }
 
 impl WrongClock {
-    /// If the clock was ahead, the first job after its correction, and the times that are wrong in earlier ones.
-    pub(super) fn lead(&self) -> Option<(u64, Range<u64>)> {
+    pub(super) fn is_ahead(&self) -> bool {
+        matches!(self, WrongClock::Ahead(_) | WrongClock::AheadBefore(..))
+    }
+
+    /// The ids of the jobs that it may have dated, and the times that are wrong in those.
+    pub(super) fn extent(&self) -> (Range<u64>, Range<u64>) {
         match self {
-            WrongClock::Ahead(now_ms) => Some((u64::MAX, now_ms.saturating_add(1)..u64::MAX)),
-            WrongClock::AheadBefore(next_job, times) => Some((*next_job, times.clone())),
-            WrongClock::Behind(..) => None,
+            WrongClock::Ahead(now_ms) => (0..u64::MAX, now_ms.saturating_add(1)..u64::MAX),
+            WrongClock::AheadBefore(next_job, times) => (0..*next_job, times.clone()),
+            WrongClock::Behind(jobs, _) => (jobs.clone(), 0..u64::MAX),
+            WrongClock::BehindUntil(jobs, end_ms, _) => (jobs.clone(), 0..*end_ms),
         }
     }
 
-    /// Whether a snapshot's time and log id show that this clock dated it.
-    pub(super) fn has_dated(&self, time_ms: u64, log_id: Option<u64>, corrected_ms: u64) -> bool {
-        if let WrongClock::Behind(jobs, _) = self {
-            return log_id.is_some_and(|id| jobs.contains(&id)) && corrected_ms.saturating_sub(time_ms) > UNLOGGED_MS;
-        }
-        // Every snapshot after a correction has a log id.
-        self.lead().is_some_and(|(next_job, times)| times.contains(&time_ms) && log_id.is_none_or(|id| id < next_job))
+    /// Whether this clock dated the snapshot, as far as that can be told without its segment.
+    pub(super) fn has_dated(&self, snapshot: &SnapshotId, time_ms: u64, log_id: Option<u64>) -> bool {
+        let (jobs, times) = self.extent();
+        let is_known = matches!(self, WrongClock::Behind(_, known) | WrongClock::BehindUntil(.., known) if known.contains(snapshot));
+        // Every snapshot after a step back has a log id.
+        is_known || times.contains(&time_ms) && log_id.map_or(self.is_ahead(), |id| jobs.contains(&id))
     }
 }
 
@@ -68,18 +72,20 @@ impl Correction {
     pub(super) fn concerns(&self, snapshot: &SnapshotSummary) -> bool {
         let (time_ms, log_id) = (snapshot.backup_time_ms, snapshot.log_id());
         snapshot.cluster_id == self.cluster_id
-            && self.clocks.iter().any(|(clock, corrected_ms)| clock.has_dated(time_ms, log_id, *corrected_ms))
+            && self.clocks.iter().any(|(clock, _)| clock.has_dated(&snapshot.id, time_ms, log_id))
     }
 
-    /// [`WrongClock::Ahead`] gets no marker, because it cannot tell later backups from those that it dated.
+    /// Only a clock with limits on both ids and times gets a marker. Any other could condemn right backups for good.
     fn marker_names(&self) -> impl Iterator<Item = String> {
         self.clocks.iter().filter_map(|(clock, ms)| {
             let name = match clock {
-                WrongClock::Ahead(_) => return None,
+                WrongClock::Ahead(_) | WrongClock::Behind(..) => return None,
                 WrongClock::AheadBefore(next_job, Range { start, end }) => {
                     format!("ahead.{ms}.{next_job}.{start}.{end}")
                 }
-                WrongClock::Behind(Range { start, end }, _) => format!("behind.{ms}.{start}.{end}"),
+                WrongClock::BehindUntil(Range { start, end }, end_ms, _) => {
+                    format!("behind.{ms}.{start}.{end}.{end_ms}")
+                }
             };
             Some(format!("/corrections/{}/{name}", self.cluster_id))
         })
@@ -87,7 +93,8 @@ impl Correction {
 }
 
 impl Repository {
-    /// Writes a marker for each clock of `correction` that has none yet. Every later survey of any cluster applies it.
+    /// Writes a marker for each [`WrongClock::AheadBefore`] and [`WrongClock::BehindUntil`] of `correction` that has none yet.
+    /// Every later survey of any cluster applies it.
     pub async fn store_correction(&self, correction: &Correction) -> Result<()> {
         let stored = BTreeSet::from_iter(self.marker_names().await?);
         let new = correction.marker_names().filter(|name| !stored.contains(name));
@@ -110,7 +117,9 @@ fn parse(name: &str) -> Option<(&str, WrongClock, u64)> {
     let numbers: Vec<u64> = numbers.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
     match (side, &numbers[..]) {
         ("ahead", &[ms, next_job, start, end]) => Some((cluster_id, WrongClock::AheadBefore(next_job, start..end), ms)),
-        ("behind", &[ms, start, end]) => Some((cluster_id, WrongClock::Behind(start..end, BTreeSet::new()), ms)),
+        ("behind", &[ms, start, end, end_ms]) => {
+            Some((cluster_id, WrongClock::BehindUntil(start..end, end_ms, BTreeSet::new()), ms))
+        }
         _ => None,
     }
 }

@@ -22,9 +22,9 @@ pub(super) fn new_markers(corrections: &[Correction], points: &RecoveryPoints) -
     let mut marks = Marks::new();
     for Correction { cluster_id, clocks } in corrections {
         for (clock, corrected_ms) in clocks {
-            let mark = match clock.lead() {
-                Some(_) => Mark { ahead: Some(*corrected_ms), ..Mark::default() },
-                None => Mark { behind: Some(*corrected_ms), ..Mark::default() },
+            let mark = match clock.is_ahead() {
+                true => Mark { ahead: Some(*corrected_ms), ..Mark::default() },
+                false => Mark { behind: Some(*corrected_ms), ..Mark::default() },
             };
             let found = points.of_cluster(cluster_id).flat_map(|one| unmarked(one, clock, *corrected_ms));
             for one in found.filter(|one| points.dismissed.get(one).is_none_or(|ms| ms < corrected_ms)) {
@@ -147,27 +147,28 @@ fn parse(path: &str) -> Option<(Stored, &str, u64)> {
 
 /// The result does not depend on whether a segment has been read, if a later one continues it.
 fn unmarked(database: &DatabasePoints, clock: &WrongClock, corrected_ms: u64) -> Vec<Stored> {
-    let (mut segments, mut known) = (Vec::new(), BTreeSet::new());
-    if let Some((next_job, times)) = clock.lead() {
+    let ((jobs, times), mut segments, mut bases_behind) = (clock.extent(), Vec::new(), BTreeSet::new());
+    let suspects = database.segments.iter().enumerate().filter(|(_, one)| jobs.contains(&one.segment.head.job));
+    if clock.is_ahead() {
         // A segment also claims the time until the next one starts.
         let (links, mut leading) =
             (bases::predecessors(database.segments.iter().map(|one| &one.segment)), BTreeSet::new());
-        for (at, one) in database.segments.iter().enumerate().rev().filter(|(_, one)| one.segment.head.job < next_job) {
+        for (at, one) in suspects.rev() {
             let start_ms = one.segment.head.start_ms;
             if start_ms < times.end && one.last_change_ms() >= times.start || leading.contains(&at) {
                 leading.extend(links[at].filter(|_| start_ms > corrected_ms));
                 segments.extend(one.mark.ahead.is_none().then_some(one));
             }
         }
-    } else if let WrongClock::Behind(jobs, snapshots) = clock {
-        segments.extend(database.segments.iter().filter(|one| jobs.contains(&one.segment.head.job)));
-        known.extend(segments.iter().map(|one| &one.segment.head.snapshot));
-        known.extend(database.points().iter().filter_map(|point| snapshots.get(&point.snapshot)));
-        segments.retain(|one| one.mark.behind.is_none());
+    } else {
+        for (_, one) in suspects.filter(|(_, one)| times.contains(&one.segment.head.start_ms)) {
+            bases_behind.insert(&one.segment.head.snapshot);
+            segments.extend(one.mark.behind.is_none().then_some(one));
+        }
     }
     let snapshots = database.points().iter().filter(|one| !one.is_range() && one.corrected_ms.is_none());
     let snapshots = snapshots
-        .filter(|one| known.contains(&one.snapshot) || clock.has_dated(one.start_ms, one.log_id, corrected_ms))
+        .filter(|one| bases_behind.contains(&one.snapshot) || clock.has_dated(&one.snapshot, one.start_ms, one.log_id))
         .map(|one| Stored::Snapshot(one.snapshot.clone()));
     snapshots.chain(segments.into_iter().map(|one| Stored::Segment(one.segment.head.id))).collect()
 }

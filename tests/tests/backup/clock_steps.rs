@@ -282,6 +282,30 @@ async fn a_misdated_backup_bars_only_a_restore_that_names_no_snapshot_and_one_di
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn metadata_that_was_exported_under_a_wrong_clock_tells_the_later_backups_apart() -> Outcome {
+    let (clock, site) = FakeClock::start().await?;
+    let mut db = site.database("d").await?;
+    clock.lead_by(&site, -30 * 86_400).await?;
+    db.load("t", 1).await?;
+    site.cluster.metadata_tool("export", "behind").await?;
+    site.cluster.until_alive().await?;
+    db.load_and_back_up("wrong").await?;
+    clock.lead_by(&site, 0).await?;
+    db.load_and_back_up("right").await?;
+    clock.lead_by(&site, 300).await?;
+    site.cluster.metadata_tool("import", "behind").await?;
+    eventually("the import counts as a second correction", TIMEOUT, || async {
+        let markers = db.files("archive/misdated/corrections");
+        ensure!(markers.len() == 2, "{markers:?}");
+        Ok(())
+    })
+    .await?;
+    let points = db.sql().query("SHOW RECOVERY POINTS ON d").await?;
+    assert_eq!(Vec::from_iter(points.iter().map(|point| point.get("State"))), ["MISDATED", "RESTORABLE"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_names_the_later_backup_if_the_clock_went_back_for_good() -> Outcome {
     let (clock, site) = FakeClock::start().await?;
     let mut db = site.database("d").await?;

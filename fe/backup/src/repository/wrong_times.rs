@@ -34,9 +34,8 @@ impl Duty for WrongTimeMarkers {
         let Self(context) = self;
         let repository = context.repository(id)?;
         let (cluster_id, times, lags, correction) = context.meta.view(|state| {
-            let (lags, is_remembered) =
-                (state.history.clock().repository_lags(), !state.history.corrections().is_empty());
-            let correction = Dating::by_log(state).correction(&repository).filter(|_| is_remembered);
+            let (lags, correction) =
+                (state.history.clock().repository_lags(), Dating::by_log(state).correction(&repository));
             (state.cluster_id.clone(), WrongTimes::of(state), lags, correction)
         });
         let storing = async {

@@ -5,6 +5,7 @@
 use super::lags::{Lags, MIN_LAG_MS, TICK_MS};
 use coffer_stdx::time::Lag;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::ops::Range;
 
 const DAY_MS: u64 = 86_400_000;
@@ -156,11 +157,9 @@ impl Clock {
     }
 
     /// Markers cover only the wrong times that lie in the future at a correction, and a partial one gets none. The others
-    /// are a lag. It begins at the jump that has the size of the step, or else at the oldest, because later ones may be shutdowns.
+    /// are a lag. It begins at the oldest jump in doubt, because the later ones may be shutdowns, whatever their size.
     pub(crate) fn note_unmarked_times(&mut self, Redating { undone, step }: &Redating) {
-        let earlier = self.jumps.iter().filter(|jump| undone.first().is_some_and(|first| jump.from_ms < first.from_ms));
-        let jumps = Vec::from_iter(earlier.chain(undone));
-        let cause = jumps.iter().find(|jump| jump.matches(step)).or(jumps.first());
+        let cause = self.jumps.iter().chain(undone).min_by_key(|jump| (jump.from_ms, Reverse(jump.to_ms)));
         let end_ms = if self.is_partial { step.from_ms + TICK_MS } else { step.to_ms };
         if let Some(jump) = cause.filter(|jump| jump.to_ms < end_ms) {
             // The time since the reading before hides part of the step.

@@ -14,9 +14,10 @@ pub struct Correction {
     pub corrected_ms: u64,
     /// The ids of the backups that the wrong clock may have dated.
     pub ids: Range<u64>,
-    /// If the clock was ahead: from the latest right time that any of them can have, to the highest reading before the step.
-    /// If it was behind, none has a right time.
-    pub ahead_ms: Option<Range<u64>>,
+    /// If the clock was ahead, the latest right time that any of them can have. If it was behind, none has a right time.
+    pub right_until_ms: Option<u64>,
+    /// The highest reading of the wrong clock that the log has seen.
+    pub highest_ms: u64,
 }
 
 /// Empty before feature version 20.
@@ -37,9 +38,12 @@ impl Corrections {
         self.highest_ms = self.highest_ms.max(from_ms);
     }
 
-    /// `right_until_ms` is `None` if the clock was behind.
-    pub(crate) fn add(&mut self, corrected_ms: u64, ids: Range<u64>, right_until_ms: Option<u64>) {
-        self.all.push(Correction { corrected_ms, ids, ahead_ms: right_until_ms.map(|ms| ms..self.highest_ms) });
+    pub(crate) fn highest_ms(&self) -> u64 {
+        self.highest_ms
+    }
+
+    pub(crate) fn add(&mut self, correction: Correction) {
+        self.all.push(correction);
         self.all.drain(..self.all.len().saturating_sub(MAX_CORRECTIONS));
     }
 }

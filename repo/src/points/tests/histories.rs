@@ -299,7 +299,8 @@ async fn a_stored_correction_applies_after_the_wrong_times_have_passed_and_leave
         }
         let clock = match error_ms {
             1.. => WrongClock::AheadBefore(next_job, corrected_ms + 1..corrected_ms + 101 * HOUR),
-            _ => WrongClock::Behind(first_job..next_job, BTreeSet::new()),
+            // Imported metadata does not know which ids were issued before the correction.
+            _ => WrongClock::BehindUntil(first_job..u64::MAX, corrected_ms - 50 * HOUR, BTreeSet::new()),
         };
         let correction = crate::points::Correction::new(&world.databases[0].cluster, clock, corrected_ms);
         let mut listed = world.repository.overview(None).await.unwrap().0;
@@ -337,7 +338,7 @@ async fn stored_corrections_distrust_the_times_after_the_earliest_one_until_a_si
     let ahead = |hour| WrongClock::AheadBefore(99, at(hour)..at(6));
     let correction = crate::points::Correction::new(&cluster, ahead(4), at(4)).and(ahead(2), at(2));
     world.repository.store_correction(&correction).await.unwrap();
-    let behind = WrongClock::Behind(0..99, BTreeSet::new());
+    let behind = WrongClock::BehindUntil(0..99, at(2), BTreeSet::new());
     world.repository.store_correction(&crate::points::Correction::new("other", behind, at(3))).await.unwrap();
 
     let points = list(&world.repository, Scope::All).await;
@@ -346,7 +347,7 @@ async fn stored_corrections_distrust_the_times_after_the_earliest_one_until_a_si
     assert_eq!([1, 3, 5, 9].map(is_trusted), [true, false, false, true]);
     let names = BTreeSet::from_iter(world.repository.marker_names().await.unwrap());
     let name = |hour| format!("/corrections/{cluster}/ahead.{0}.99.{0}.{1}", at(hour), at(6));
-    assert_eq!(names, [name(2), name(4), format!("/corrections/other/behind.{}.0.99", at(3))].into());
+    assert_eq!(names, [name(2), name(4), format!("/corrections/other/behind.{}.0.99.{}", at(3), at(2))].into());
 
     world.repository.store_markers(points.new_markers()).await.unwrap();
     assert_eq!(world.repository.dismiss_markers(None).await.unwrap(), 1);

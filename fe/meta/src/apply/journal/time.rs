@@ -1,12 +1,12 @@
 //! Follows the leader's clock, and gives changes and backups their times.
 
 use crate::catalog::clock::{MAX_SKEW_MS, Redating, Step, Verdict};
+use crate::catalog::corrections::Correction;
 use crate::catalog::history::Journal;
 use crate::catalog::job::BackupState;
 use crate::feature_version::{COMPARISONS, RECOVERY_POINTS};
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
-use std::ops::Range;
 
 const WENT_BACK: &str = "the leader's clock went back by over 10 minutes";
 
@@ -35,7 +35,8 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 let clock = &state.history.clock;
                 if !clock.is_partial {
                     let right_until_ms = Some(clock.read_ms.max(clock.issued_ms));
-                    remember(state, now_ms, 0..first_id, right_until_ms);
+                    let highest_ms = state.history.corrections.highest_ms();
+                    remember(state, Correction { corrected_ms: now_ms, ids: 0..first_id, right_until_ms, highest_ms });
                 }
             }
             Verdict::SetBack(redating) => {
@@ -47,7 +48,10 @@ pub(super) fn advance(state: &mut State, now_ms: u64) {
                 if state.history.clock.correction.is_some_and(|step| step.to_ms == now_ms) {
                     state.history.clock.ids_while_behind.end = first_id_after_step(state);
                     let ids = state.history.clock.ids_while_behind.clone();
-                    remember(state, now_ms, ids, None);
+                    remember(
+                        state,
+                        Correction { corrected_ms: now_ms, ids, right_until_ms: None, highest_ms: before_ms },
+                    );
                 }
                 state.history.began_ms = now_ms;
             }
@@ -70,9 +74,9 @@ fn first_id_after_step(state: &mut State) -> u64 {
     state.next_id
 }
 
-fn remember(state: &mut State, corrected_ms: u64, ids: Range<u64>, right_until_ms: Option<u64>) {
+fn remember(state: &mut State, correction: Correction) {
     if state.rules >= COMPARISONS {
-        state.history.corrections.add(corrected_ms, ids, right_until_ms);
+        state.history.corrections.add(correction);
     }
 }
 

@@ -52,7 +52,7 @@ fn images_of_rules_20_are_read() {
         [Lag::late(50_000, 300_000, 250_000), Lag::early(170_000, 400_000, 100_000)]
     );
     let correction = &state.history.corrections()[0];
-    assert_eq!((correction.corrected_ms, correction.ahead_ms.clone()), (30_000, Some(30_000..9_000_000)));
+    assert_eq!((correction.corrected_ms, correction.highest_ms), (30_000, 9_000_000));
     assert_eq!(state, sample_with_comparisons());
 }
 

@@ -12,8 +12,9 @@ fn readings(sample: &mut Sample, hours: &[u64]) {
 fn a_correction_is_remembered_with_the_highest_time_that_the_clock_has_shown() {
     let mut sample = started();
     readings(&mut sample, &[200, 190, 100, 1_000]);
-    let remembered = Vec::from_iter(sample.state.history.corrections().iter().map(|one| one.ahead_ms.clone()));
-    assert_eq!((sample.state.history.clock().correction, remembered), (None, vec![Some(START..200 * HOUR)]));
+    let remembered =
+        Vec::from_iter(sample.state.history.corrections().iter().map(|one| (one.right_until_ms, one.highest_ms)));
+    assert_eq!((sample.state.history.clock().correction, remembered), (None, vec![(Some(START), 200 * HOUR)]));
 }
 
 /// The metadata may be from before a correction that the repositories have a marker for.
@@ -62,6 +63,7 @@ fn a_shutdown_does_not_hide_that_the_clock_was_ahead() {
         ("after the error", &[6_020, 6_025, 6_200, 6_180], 6_025),
         ("a short one after it", &[6_020, 6_025, 6_060, 6_040], 6_025),
         ("with the error and after it", &[6_200, 6_205, 6_240, 6_220], 6_205),
+        ("with the error, and one as long as the error after it", &[6_200, 6_205, 6_225, 6_206], 6_205),
     ];
     for (shutdown, minutes, dated) in cases {
         let mut sample = started();
@@ -70,9 +72,6 @@ fn a_shutdown_does_not_hide_that_the_clock_was_ahead() {
         let advised = coffer_stdx::time::Lag::including_time(&lags, (dated - 20) * 60_000);
         assert!(advised.is_some_and(|ms| ms >= dated * 60_000), "{shutdown}: {lags:?}");
     }
-    let mut sample = started();
-    [6_200, 6_205, 6_225, 6_206].iter().for_each(|minute| expire(&mut sample, minute * 60_000));
-    assert_eq!(sample.state.history.clock().repository_lags(), [], "the step has the size of the last jump");
 }
 
 /// A repository may not have its marker yet, and holds the times that it covers whatever the clock does next.
@@ -105,6 +104,7 @@ fn the_ids_of_a_correction_tell_the_snapshots_under_the_wrong_clock_from_later_o
         let correction = &sample.state.history.corrections()[0];
         let is_suspect = [before, during, after, job.0].map(|id| correction.ids.contains(&id));
         assert_eq!(is_suspect, [wrong_hour > 100, true, false, false]);
-        assert_eq!(correction.ahead_ms, (wrong_hour > 100).then_some(START..105 * HOUR));
+        assert_eq!(correction.right_until_ms, (wrong_hour > 100).then_some(START));
+        assert_eq!(correction.highest_ms, wrong_hour * HOUR);
     }
 }
