@@ -45,7 +45,7 @@ pub(super) fn identify<'a>(
     let Some(best) = cluster(state, &candidates, wanted, replaced, warnings)? else { return Ok(None) };
     if best.cluster_id == state.cluster_id {
         candidates.retain(|one| one.cluster_id == best.cluster_id && !one.is_range());
-        warnings.extend(check_recorded(state, &candidates, wanted)?);
+        warnings.extend(check_recorded(state, points, &candidates, wanted)?);
     }
     warnings.extend(check_identity(state, points, best, wanted)?);
     Ok(Some(best))
@@ -145,7 +145,12 @@ fn check_identity(
 
 /// Checks for snapshots in `own` (those with this cluster's id) that the backup history lacks. A copy of this cluster
 /// may have taken them, or they may predate a metadata recovery. Fails if that makes the choice ambiguous.
-fn check_recorded(state: &State, own: &[&RecoveryPoint], wanted: Wanted<'_>) -> Result<Option<String>> {
+fn check_recorded(
+    state: &State,
+    points: &RecoveryPoints,
+    own: &[&RecoveryPoint],
+    wanted: Wanted<'_>,
+) -> Result<Option<String>> {
     // A copy is in the history of the repository that it came from, but only for a few runs.
     let is_own_copy = |one: &RecoveryPoint| {
         let copies = state.extensions().schedule_copies.values();
@@ -169,6 +174,14 @@ fn check_recorded(state: &State, own: &[&RecoveryPoint], wanted: Wanted<'_>) -> 
     }
     match own.iter().find(|one| !is_unrecorded(one)) {
         Some(recorded) if is_newest && !is_lost => {
+            if let Some(later) = points.later_but_dated_earlier(unrecorded) {
+                let why = format!(
+                    "this cluster has no record of the one with the latest date, and snapshot {} was taken after it, so the \
+                     clock went back",
+                    later.snapshot.label()
+                );
+                return Err(ambiguous(state, wanted, &why, &[later, unrecorded]));
+            }
             let why = "this cluster has no record of the newest one, so a copy of the cluster took it, the disks were rolled back, \
                        or it was copied from another repository";
             Err(ambiguous(state, wanted, why, &[unrecorded, recorded]))
@@ -194,15 +207,15 @@ fn ambiguous(state: &State, wanted: Wanted<'_>, why: &str, candidates: &[&Recove
 
 #[cfg(test)]
 mod tests {
-    use super::super::fixtures::good;
+    use super::super::fixtures::{good, with};
     use super::*;
     use coffer_fe_meta::catalog::cluster::Access;
     use coffer_fe_meta::catalog::database::READ_ONLY;
     use coffer_proto::ids::RepositoryId;
+    use coffer_stdx::snapshot_keys::LOG_ID;
 
-    #[test]
-    fn the_only_snapshots_of_a_cut_over_database_come_with_a_warning() {
-        let repository = Repository {
+    fn repository() -> Repository {
+        Repository {
             id: RepositoryId(2),
             name: "r".to_owned(),
             remote_name: "r".to_owned(),
@@ -212,7 +225,31 @@ mod tests {
             properties: Default::default(),
             created_ms: 0,
             limits: None,
+        }
+    }
+
+    /// The metadata was exported after `first` and imported under a right clock before `right`.
+    #[test]
+    fn a_refusal_offers_the_backup_that_was_taken_last_if_an_unrecorded_one_is_dated_ahead() {
+        let past = |label: &str, ms: u64| {
+            serde_json::json!({
+                "job": ms, "repository": 2, "folder": "", "label": label, "timestamp": timestamp_text(ms), "pack_prefix": "",
+                "same_lineage": false, "finished_ms": ms, "round": 0, "versions": {},
+            })
         };
+        let mut state = State { cluster_id: "one".to_owned(), ..State::default() };
+        let history = serde_json::json!([past("right", 2_000), past("first", 8_000)]);
+        state.backup_history.insert(DbId(1), serde_json::from_value(history).unwrap());
+        let right = with("right", 2_000, |one| one.database_properties = [(LOG_ID.to_owned(), "7".to_owned())].into());
+        let points = RecoveryPoints::of_snapshots(&[good("first", 8_000), good("unrecorded", 9_000), right]);
+        let wanted = Wanted { repository: &repository(), database: "d", until_ms: None };
+        let refusal = identify(&state, &points, wanted, &BTreeMap::new(), &mut Vec::new()).unwrap_err().to_string();
+        assert!(refusal.contains("the clock went back") && refusal.contains("from_snapshot: 'right'"), "{refusal}");
+    }
+
+    #[test]
+    fn the_only_snapshots_of_a_cut_over_database_come_with_a_warning() {
+        let repository = repository();
         let warnings = |properties: &[(&str, &str)]| {
             let mut database = coffer_fe_meta::fixtures::database(Vec::new());
             database.properties.extend(properties.iter().map(|(name, value)| (name.to_string(), value.to_string())));
