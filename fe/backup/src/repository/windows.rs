@@ -5,8 +5,9 @@ use crate::context::Context;
 pub use crate::repository_state::windows::{Window, Windows};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_proto::ids::DbId;
-use coffer_repo::points::Condition;
+use coffer_repo::points::{Condition, DatabasePoints};
 use coffer_repo::view::Scope;
+use coffer_stdx::time::Lag;
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,10 +31,13 @@ pub async fn recent(
 }
 
 fn summarize(Listing { points, state, .. }: &Listing) -> BTreeMap<DbId, Window> {
+    let own_lags = state.history.clock().repository_lags();
     let window = |db: &DbId| {
         let earlier =
             state.extensions().recovered.get(db).and_then(|from| points.database(&from.cluster_id, from.database_id));
-        let all = earlier.into_iter().chain(points.database(&state.cluster_id, db.0)).flat_map(|one| one.points());
+        let databases = earlier.into_iter().chain(points.database(&state.cluster_id, db.0));
+        let (all, lags) =
+            (databases.clone().flat_map(DatabasePoints::points), databases.flat_map(DatabasePoints::lags));
         let usable = Vec::from_iter(all.filter(|point| point.condition() == Condition::Restorable));
         let mut ranges =
             Vec::from_iter(usable.iter().filter(|point| point.is_range()).map(|point| (point.end_ms, point.start_ms)));
@@ -47,9 +51,26 @@ fn summarize(Listing { points, state, .. }: &Listing) -> BTreeMap<DbId, Window> 
             *db,
             Window {
                 oldest_ms: usable.iter().map(|point| point.start_ms).min()?,
-                continuous_ms: joined.map(|range| range.1),
+                continuous_ms: joined.map(|range| latest_true_time(lags.chain(&own_lags), range.1)),
             },
         ))
     };
     state.databases.keys().filter_map(window).collect()
+}
+
+/// A clock that was behind makes an archive look older than it is.
+fn latest_true_time<'a>(lags: impl Iterator<Item = &'a Lag>, dated_ms: u64) -> u64 {
+    let covering = lags.filter(|lag| lag.start_ms <= dated_ms);
+    covering.map(|lag| dated_ms.saturating_add(lag.early_ms).min(lag.end_ms)).fold(dated_ms, u64::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_that_began_under_a_clock_that_was_behind_counts_from_the_latest_possible_time() {
+        let lags = [Lag::early(100, 200, 30), Lag::late(0, 300, 90)];
+        assert_eq!([99, 100, 190, 250].map(|ms| latest_true_time(lags.iter(), ms)), [99, 130, 200, 250]);
+    }
 }
