@@ -17,7 +17,7 @@ const BEHIND: &str = "behind";
 /// Cancels the markers of one correction. Deleting those would not last: a listing or a copy would write them again.
 const DISMISSED: &str = "dismissed";
 
-/// Markers for the `points` that a wrong clock dated, and that have none yet.
+/// Markers for the `points` that a wrong clock dated, and that have none yet, or only one for a later correction.
 pub(super) fn new_markers(corrections: &[Correction], points: &RecoveryPoints) -> Markers {
     let mut marks = Marks::new();
     for Correction { cluster_id, clocks } in corrections {
@@ -157,7 +157,7 @@ fn unmarked(database: &DatabasePoints, clock: &WrongClock, corrected_ms: u64) ->
             let start_ms = one.segment.head.start_ms;
             if start_ms < times.end && one.last_change_ms() >= times.start || leading.contains(&at) {
                 leading.extend(links[at].filter(|_| start_ms > corrected_ms));
-                segments.extend(one.mark.ahead.is_none().then_some(one));
+                segments.extend(one.mark.ahead.is_none_or(|ms| ms > corrected_ms).then_some(one));
             }
         }
     } else {

@@ -336,7 +336,11 @@ async fn stored_corrections_distrust_the_times_after_the_earliest_one_until_a_si
     world.true_ms = at(9);
     world.back_up(0, Origin::default()).await;
     let ahead = |hour| WrongClock::AheadBefore(99, at(hour)..at(6));
-    let correction = crate::points::Correction::new(&cluster, ahead(4), at(4)).and(ahead(2), at(2));
+    // The segment already has a marker for the later correction when the earlier one arrives.
+    let later = crate::points::Correction::new(&cluster, ahead(4), at(4));
+    world.repository.store_correction(&later).await.unwrap();
+    world.repository.store_markers(list(&world.repository, Scope::All).await.new_markers()).await.unwrap();
+    let correction = later.and(ahead(2), at(2));
     world.repository.store_correction(&correction).await.unwrap();
     let behind = WrongClock::BehindUntil(0..99, at(2), BTreeSet::new());
     world.repository.store_correction(&crate::points::Correction::new("other", behind, at(3))).await.unwrap();
@@ -345,12 +349,13 @@ async fn stored_corrections_distrust_the_times_after_the_earliest_one_until_a_si
     let is_trusted =
         |hour| points.iter().any(|one| !one.misdated && one.start_ms < at(hour) + 1_000 && one.end_ms >= at(hour));
     assert_eq!([1, 3, 5, 9].map(is_trusted), [true, false, false, true]);
-    let names = BTreeSet::from_iter(world.repository.marker_names().await.unwrap());
+    let mut names = BTreeSet::from_iter(world.repository.marker_names().await.unwrap());
+    names.retain(|name| name.starts_with("/corrections/"));
     let name = |hour| format!("/corrections/{cluster}/ahead.{0}.99.{0}.{1}", at(hour), at(6));
     assert_eq!(names, [name(2), name(4), format!("/corrections/other/behind.{}.0.99.{}", at(3), at(2))].into());
 
     world.repository.store_markers(points.new_markers()).await.unwrap();
-    assert_eq!(world.repository.dismiss_markers(None).await.unwrap(), 1);
+    assert_eq!(world.repository.dismiss_markers(None).await.unwrap(), 2);
     assert!(list(&world.repository, Scope::All).await.iter().all(|one| !one.misdated));
 }
 
